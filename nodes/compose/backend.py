@@ -16,12 +16,15 @@ secrets from the text that Acked shows or saves.
 import asyncio
 import contextlib
 import hashlib
+import heapq
 import os
 import re
 import resource
 import shlex
 import shutil
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import ClassVar, NamedTuple
@@ -47,6 +50,7 @@ from nodes.compose import project, storage, user_engine
 from nodes.compose.container import Container
 from nodes.compose.engine import Engine, remove_abandoned_groups
 from nodes.compose.exits import ExitWatch
+from nodes.compose.log_files import LogFiles
 from nodes.compose.machine import ContainerMachine
 from nodes.compose.network import AddressSwitch
 from nodes.compose.server_process import FindServer
@@ -159,6 +163,10 @@ class ComposeCluster(AddressSwitch):
         why = why_no_fuse()
         self.missing = {FaultyDisk.__name__: why} if why else {}
         self.containers: Mapping[str, Container] = {}
+        self._began_ns = 0
+        """When the containers were first started, as a time since the Unix epoch."""
+        self._servers: Collection[str] = ()
+        self._known_lines = set[int]()
 
     @property
     def caveats(self) -> Sequence[str]:
@@ -183,7 +191,7 @@ class ComposeCluster(AddressSwitch):
         if why := why_no_ext4(engine.directory):
             raise MissingError(f"Acked cannot put the data on a disk that loses power: {why}")
         self._undo.push_async_callback(engine.stop)
-        await engine.start(inputs.program, inputs.images, inputs.archives)
+        await engine.start(inputs.program, inputs.images, inputs.archives, self._config.log_limit_mb)
         await together(map(self._install, self.machines.values()))
         await self._write_project()
         await self._create_containers()
@@ -198,6 +206,7 @@ class ComposeCluster(AddressSwitch):
 
     async def start_containers(self) -> None:
         """Start the containers in the order of their dependencies. Raises NodeError."""
+        self._began_ns = self._began_ns or time.time_ns()
         await self._inputs.engine.docker("compose", "up", "--detach", "--no-recreate")
 
     async def recreate_containers(self) -> None:
@@ -206,7 +215,7 @@ class ComposeCluster(AddressSwitch):
             container.hold_down()
         await self._inputs.engine.docker("compose", "stop")
         for container in self.containers.values():
-            container.earlier_log += await container.log("--timestamps")
+            container.earlier_log += await self._read_output(container)
         await self.exits.drain()
         await self._inputs.engine.docker("compose", "down")
         await asyncio.to_thread(self.storage.discard_temporary)
@@ -229,6 +238,7 @@ class ComposeCluster(AddressSwitch):
         """
         report = self._config.on_unexpected_exit
         assert report, "a run records unexpected exits"
+        self._servers = servers
         hosts = {member.name: name for name, own in self.machines.items() for member in own.containers}
         self.exits = ExitWatch(
             self._inputs.engine,
@@ -240,6 +250,30 @@ class ComposeCluster(AddressSwitch):
             report=report,
         )
         self._undo.push_async_callback(self.exits.close)
+
+    async def follow_log_files(self, node: str, path: Path | None) -> bool:
+        """Find the log files of a node's database, and return whether it has any. `path` names one, if known."""
+        machine = self.machines[node]
+        container = self.containers[node]
+        log_files = LogFiles(machine.disk.directory, self._known_lines, self._config.log_limit_mb)
+        pids = await container.processes()
+        file = self.host_path(node, path) if path else None
+        if file and await asyncio.to_thread(file.is_file):
+            await asyncio.to_thread(log_files.follow, file, pids)
+        else:
+            directories = (machine.layer_of(node), *filter(None, self.storage.places[node].values()))
+            if not await asyncio.to_thread(log_files.find, directories, self._began_ns, pids):
+                return False
+        container.log_files = log_files
+        return True
+
+    def report_missing_log(self, node: str) -> None:
+        """Keep the run from passing, because the log of a node's database cannot be read."""
+        error = NodeError(
+            "its start is neither in the container's output nor in a file on a disk. Make the server log to "
+            "standard error, in English and at its default level"
+        )
+        self._config.on_log_error(f"Acked cannot see the crashes of the database on {node}", error)
 
     def host_path(self, node: str, path: Path) -> Path | None:
         """Return where the host keeps what a node has written to `path`, or None if that is in memory."""
@@ -368,10 +402,31 @@ class ComposeCluster(AddressSwitch):
     async def _save_log(self, container: Container) -> None:
         log = container.earlier_log
         with contextlib.suppress(NodeError):  # the run ended while the container was being recreated
-            log += await container.log("--timestamps")
-        text = await asyncio.to_thread(self._inputs.mask.text, log)
+            log += await self._read_output(container)
+        in_files = (f"{_timestamp(line.at_ns)} {line.text}\n" for line in await container.read_log_files())
+        if container.log_files and container.log_files.is_full:
+            self._config.on_log_full(container.log_path)
+        merged = "".join(heapq.merge(log.splitlines(keepends=True), in_files, key=_leading_word))
+        text = await asyncio.to_thread(self._inputs.mask.text, merged)
         path = self._config.directory / container.log_path
         files.write(path, text.encode())
+
+    async def _read_output(self, container: Container) -> str:
+        """Return a container's output with timestamps, and report that of a server if it may be incomplete."""
+        output = await container.log("--timestamps")
+        if container.name in self._servers and await container.has_rotated_log():
+            self._config.on_log_full(container.log_path)
+        return output
+
+
+def _timestamp(at_ns: int) -> str:
+    """Format a time as `docker logs` does."""
+    seconds, nanoseconds = divmod(at_ns, 10**9)
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{nanoseconds:09}Z"
+
+
+def _leading_word(line: str) -> str:
+    return line.partition(" ")[0]
 
 
 def _requirements() -> Iterator[Check]:

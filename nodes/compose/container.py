@@ -4,14 +4,16 @@
 that list, and read what /proc says about them.
 """
 
+import asyncio
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from nodes.agent.linux import procfs
 from nodes.compose.engine import Engine
+from nodes.compose.log_files import LogFiles, LogLine
 from nodes.compose.project import Service
 
 _LISTENING = 0x0A
@@ -38,6 +40,8 @@ class Container:
         """Where the log is saved, relative to the run's directory."""
         self.earlier_log = ""
         """The log, with timestamps, of the service's containers that have been removed."""
+        self.log_files: LogFiles | None = None
+        """The files to which the database logs, if its log is not in the container's output."""
         self._main_pid = 0
 
     def hold_down(self) -> None:
@@ -78,6 +82,18 @@ class Container:
         """Return the output of `docker logs` without color codes. Secrets are not masked."""
         text = await self._engine.run("docker", "logs", *options, self.service.container, merged=True)
         return _TERMINAL_CODE.sub("", text)
+
+    async def has_rotated_log(self) -> bool:
+        """Return whether the output has reached its size limit, after which Docker discards the oldest lines."""
+        return await asyncio.to_thread(Path(f"{(await self.inspect())['LogPath']}.1").exists)
+
+    async def read_log_files(self) -> Sequence[LogLine]:
+        """Return all lines of `log_files` so far. Secrets are not masked."""
+        if self.log_files is None:
+            return ()
+        pids = _process_tree(self._main_pid) if self.log_files.is_shared else ()
+        await asyncio.to_thread(self.log_files.read, pids)
+        return self.log_files.lines
 
 
 def is_alive(pid: int) -> bool:

@@ -13,6 +13,7 @@ import math
 import re
 import time
 from collections.abc import AsyncIterator, Collection, Sequence
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -20,9 +21,10 @@ from harness.api import NodeError, OperationFailed, UsageError, together
 from harness.api.compose import Compose
 from harness.api.machine import CLIENTS
 from harness.api.servers import ANSWER_S
+from harness.tasks import Deadline
 from nodes.compose.backend import ComposeCluster
 from nodes.compose.container import Container, listening_ports, program_of, script_of
-from nodes.compose.inner_exits import ORDERLY_SHUTDOWN
+from nodes.compose.log_files import shows_running_server
 from nodes.compose.protocols import (
     ERRORS,
     LOGIN_REFUSED,
@@ -70,16 +72,8 @@ _WRAPPERS = ("pg_ctl", "pg_ctlcluster", "pg_autoctl", "patroni", "mysqld_safe", 
 STARTING = re.compile("starting up|not (yet )?accepting connections|shutting down|in recovery mode|LOADING")
 _CHECKPOINTER = re.compile(r"postgres:.* checkpointer\b")
 
-_READY = re.compile(
-    r"database system is ready to accept|[Rr]eady for connections|Ready to accept connections"
-)
-_STOPPED = re.compile(f"{ORDERLY_SHUTDOWN.pattern}|redirecting log output|ending log output")
-"""Matches the last line of a server, or the last one before its log goes elsewhere."""
-
-
-def shows_running_server(log: str) -> bool:
-    """Return whether a container's output has the log of its running database, not only that of an earlier one."""
-    return _READY.search(_STOPPED.split(log)[-1]) is not None
+_FIND_LOG_S = 10.0
+_OUTPUTS = tuple(map(Path, ("/dev/stdout", "/dev/stderr", "/proc/1/fd/1", "/proc/1/fd/2")))
 
 
 class ManagerState(enum.IntEnum):
@@ -258,18 +252,27 @@ class Deployment:
             if await self.servers(name) or await self._is_unready_server(name)
         ]
 
-    async def describe_hidden_logs(self) -> list[str]:
-        """Return a sentence if the database on some node does not log to its container's output."""
-        containers = self._cluster.containers
-        hidden = [
-            name for name in self._named_nodes if not shows_running_server(await containers[name].log())
-        ]
-        if not hidden:
-            return []
-        return [
-            f"Acked cannot see the crashes of the database on {', '.join(hidden)}, because its log is not in the "
-            "container's output. Make the server log to standard error."
-        ]
+    async def find_logs(self) -> None:
+        """Follow the log files of each database that does not log to its container's output.
+
+        If a log is in neither place, the run cannot pass, because it could miss a crash.
+        """
+        for name in self._named_nodes:
+            deadline = Deadline(_FIND_LOG_S)
+            while not await self._find_log(name):
+                if deadline.passed:
+                    self._cluster.report_missing_log(name)
+                    break
+                await asyncio.sleep(_POLL_S)
+
+    async def _find_log(self, name: str) -> bool:
+        if shows_running_server(await self._cluster.containers[name].log()):
+            return True
+        configured = None
+        with contextlib.suppress(*ERRORS):  # the user may lack the privilege
+            async with closing(self.connect_through(name, self.ports[name])) as connection:
+                configured = await asyncio.wait_for(connection.locate_log(), ANSWER_S)
+        return configured in _OUTPUTS or await self._cluster.follow_log_files(name, configured)
 
     async def recreate(self, *, data_discarded: bool) -> None:
         """Replace all containers, and create the clients' table if it is missing, as an application would.

@@ -51,7 +51,9 @@ class Engine:
             "COMPOSE_FILE": str(directory / "compose.json"),
         }
 
-    async def start(self, compose: str, images: Path, archives: Iterable[tuple[Path, str]]) -> None:
+    async def start(
+        self, compose: str, images: Path, archives: Iterable[tuple[Path, str]], log_limit_mb: int
+    ) -> None:
         """Start the engine, with the program `compose` as its plugin. Raises MissingError or NodeError.
 
         The images come from the directory `images`. If it does not exist, `archives` are loaded and saved there.
@@ -69,7 +71,7 @@ class Engine:
         # Otherwise Docker turns its directory into a mount, which hard links cannot cross. This namespace's mounts
         # are already detached from those of the host.
         await self.run("mount", "--make-rshared", "/")
-        self._start_daemons()
+        self._start_daemons(log_limit_mb)
         await self._wait_until_ready()
         if not cached:
             for archive, tag in archives:
@@ -131,7 +133,7 @@ class Engine:
             raise NodeError(f"`{' '.join(argv[:2])}` failed: {reason}")
         return output.decode(errors="replace")
 
-    def _start_daemons(self) -> None:
+    def _start_daemons(self, log_limit_mb: int) -> None:
         # Routing between the project's networks would bypass partitions.
         Path("/proc/sys/net/ipv4/ip_forward").write_text("0")
         if Path("/etc/docker").exists():  # Docker 20.10 writes key.json there
@@ -146,7 +148,7 @@ class Engine:
             "bridge": "none",
             "host-gateway-ip": _DNS,
             "dns": [_DNS],
-            "log-opts": {"max-size": "16m", "max-file": "2"},
+            "log-opts": {"max-size": f"{log_limit_mb}m", "max-file": "2"},
             **dict.fromkeys(("iptables", "ip6tables", "ip-forward", "ip-masq"), False),
         }
         (self.directory / "daemon.json").write_text(json.dumps(settings))

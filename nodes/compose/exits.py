@@ -6,6 +6,7 @@ any other container, such as an application that has lost its database, is a war
 
 import asyncio
 import contextlib
+import heapq
 import json
 import re
 import subprocess
@@ -13,6 +14,8 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
+from itertools import takewhile
+from operator import attrgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -27,12 +30,11 @@ from nodes.backends.exit_reasons import FATAL_SIGNALS, NEARBY_LINES, find_crash,
 from nodes.compose.container import Container
 from nodes.compose.engine import Engine
 from nodes.compose.inner_exits import (
-    ORDERLY_SHUTDOWN,
     InnerExit,
-    LogLine,
     find_crash_recoveries,
     find_crashes,
 )
+from nodes.compose.log_files import ORDERLY_SHUTDOWN, LogLine
 from nodes.compose.server_process import FindServer, ProcessEnd, ServerWatch
 
 _POLL_S = 0.25
@@ -84,6 +86,7 @@ class ExitWatch:
         self._began_ns = time.time_ns()
         self._examined_ns = dict.fromkeys(containers, self._began_ns)
         """The time up to which each log has been searched."""
+        self._examined_file_lines = dict.fromkeys(containers, 0)
         self._watches = {name: ServerWatch(containers[name], find_server) for name in servers}
         self._logged_ns = defaultdict[str, list[int]](list)
         """The times of the inner exits that each log has shown."""
@@ -93,6 +96,7 @@ class ExitWatch:
             asyncio.create_task(self._read_events()),
             asyncio.create_task(self._examine_endings()),
             asyncio.create_task(self._poll_servers()),
+            asyncio.create_task(self._poll_log_files()),
         )
 
     async def close(self) -> None:
@@ -125,7 +129,8 @@ class ExitWatch:
     async def recent_lines(self, name: str) -> list[str]:
         """Return the end of a container's log, without empty lines. Secrets are not masked."""
         log = await self._containers[name].log(f"--tail={_RECENT_LINES}")
-        return [line for line in log.splitlines() if line.strip()]
+        in_files = (await self._containers[name].read_log_files())[-_RECENT_LINES:]
+        return [*(line for line in log.splitlines() if line.strip()), *(line.text for line in in_files)]
 
     def quote(self, line: str) -> str:
         """Return a line of a server without secrets and control characters, and with a limited length."""
@@ -224,6 +229,13 @@ class ExitWatch:
                     await watch.poll()
             await asyncio.sleep(_POLL_S)
 
+    async def _poll_log_files(self) -> None:
+        """Read the log files often, which dates their lines, and precedes the deletion of a file."""
+        while True:
+            for name in self.servers:
+                await self._containers[name].read_log_files()
+            await asyncio.sleep(_POLL_S)
+
     def _report_inner_exits(self, name: str, log: Sequence[LogLine], *other_ends: ProcessEnd) -> None:
         """Report what the log shows, and then the restarts for which it shows no cause."""
         watch = self._watches[name]
@@ -278,7 +290,10 @@ class ExitWatch:
             ):  # the rest of a line with a carriage return has no timestamp
                 if text.strip():
                     lines.append(LogLine(int(datetime.fromisoformat(timestamp).timestamp() * 1e9), text))
-        return lines
+        unexamined = (await self._containers[name].read_log_files())[self._examined_file_lines[name] :]
+        in_files = list(takewhile(lambda line: line.at_ns <= until_ns, unexamined))
+        self._examined_file_lines[name] += len(in_files)
+        return list(heapq.merge(lines, in_files, key=attrgetter("at_ns")))
 
 
 def _docker_time(at_ns: int) -> str:

@@ -16,10 +16,8 @@ from nodes.backends.exit_reasons import (
     find_child_crash,
     find_reported_status,
 )
+from nodes.compose.log_files import LogLine
 from nodes.compose.server_process import ProcessEnd
-
-ORDERLY_SHUTDOWN = re.compile(r"database system is shut down|Shutdown complete|is now ready to exit")
-"""Matches the last line of a database that was asked to stop."""
 
 _DATABASE_CRASH = re.compile(
     r"\(PID \d+\) was terminated by signal|\b(mysqld|mariadbd) got signal"
@@ -30,13 +28,6 @@ _DATABASE_CRASH = re.compile(
 _CHILD_ENDED = re.compile(r"\(PID \d+\) (?:exited with exit code (\d+)|was terminated by signal (\d+))")
 _RESTART_BEGINS = "terminating any other active server processes"
 _RESTARTED = "all server processes terminated; reinitializing"
-
-
-class LogLine(NamedTuple):
-    """A line of a container's log. `at_ns` is the time since the Unix epoch."""
-
-    at_ns: int
-    text: str
 
 
 class InnerExit(NamedTuple):

@@ -29,6 +29,7 @@ from nodes.compose.engine import Engine
 from nodes.compose.network import AddressSwitch
 
 _STOPS_PER_RESUME = 250
+_LAST_LINES_S = 0.5
 
 
 class ContainerMachine(ExternalMachine, FuseFaults):
@@ -221,6 +222,7 @@ class ContainerMachine(ExternalMachine, FuseFaults):
             while running := set(await self.alive()) - stopped:  # a process may have forked meanwhile
                 procfs.stop_threads(running)
                 stopped |= running
+            await self._save_last_lines()
             # Disconnect before the kill, because a machine without power does not close its connections.
             await together(
                 (
@@ -229,6 +231,7 @@ class ContainerMachine(ExternalMachine, FuseFaults):
                 )
             )
             await self._kill()
+            await self._announce_mount(is_mounted=False)
             kernel.unmount(str(self.disk.directory))
             self._mounted = False
         await self.disk.wait_until_released()
@@ -253,3 +256,16 @@ class ContainerMachine(ExternalMachine, FuseFaults):
         if not self._mounted:
             await self._engine.run("sh", "-ec", self.disk.mount_script())
             self._mounted = True
+            await self._announce_mount(is_mounted=True)
+
+    async def _save_last_lines(self) -> None:
+        """Read the log files before a power cut drops their end. A stalled disk delays the cut only briefly."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_LAST_LINES_S):
+                for container in self.containers:
+                    await container.read_log_files()
+
+    async def _announce_mount(self, *, is_mounted: bool) -> None:
+        for container in self.containers:
+            if container.log_files:
+                await asyncio.to_thread(container.log_files.set_mounted, is_mounted)

@@ -9,6 +9,7 @@ import itertools
 import re
 import ssl
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 from urllib.parse import unquote, unquote_plus
 
@@ -73,6 +74,9 @@ class Connection(Protocol):
 
     async def describe_link(self) -> Link:
         """Return the state of a replica's connection to its primary. The account may lack the privilege."""
+
+    async def locate_log(self) -> Path | None:
+        """Return the path of the log in the container, if the server may have started without writing to it."""
 
     async def create_table(self) -> None:
         """Create the table for the workload's lists, unless it exists."""
@@ -270,6 +274,9 @@ class _PostgresConnection(postgresql.PostgresClient):
             working=status in ("streaming", None), detail=f"its WAL receiver is {status or 'running'}"
         )
 
+    async def locate_log(self) -> None:
+        """Return None, because the server logs its crashes only at the levels at which it logs its start."""
+
     async def create_table(self) -> None:
         if self._schema:
             rows = await self.execute("SELECT to_regnamespace(%s) AS id", self._schema)
@@ -324,6 +331,9 @@ class _MySQLConnection(mysql.GaleraClient):
             stopped="No" in (receiver, applier),
         )
 
+    async def locate_log(self) -> None:
+        """Return None, because the server logs its start at every level."""
+
     async def create_table(self) -> None:
         # The table gets the default engine, like those of the application. MyISAM limits keys to 1000 bytes.
         columns = "name VARBINARY(1000) PRIMARY KEY, elements LONGTEXT NOT NULL"
@@ -364,6 +374,11 @@ class _RedisConnection(RedisClient):
         if status := re.search(r"master_link_status:(\w+)", info):
             return Link(working=status[1] == "up", detail=status[0])
         return Link(working=False, detail="it is a master", stopped=True)
+
+    async def locate_log(self) -> Path:
+        _, file = await self.execute("CONFIG", "GET", "logfile")
+        _, directory = await self.execute("CONFIG", "GET", "dir")
+        return Path(directory, file or "/dev/stdout")
 
     async def create_table(self) -> None:
         """Do nothing, because Redis creates each list at its first write."""

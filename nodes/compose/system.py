@@ -294,7 +294,6 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
 
     async def caveats(self) -> Sequence[str]:
         caveats = [*self._cluster.caveats, *await self.deployment.describe_untested()]
-        caveats += await self.deployment.describe_hidden_logs()
         if ignored := ", ".join(self.deployment.url.parameters):
             caveats.append(f"Acked's clients ignore these parameters of the URL: {ignored}.")
         if not self._settled:
@@ -365,6 +364,7 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
         proxies.discard(CLIENTS)
         managers = await self.deployment.find_managers()
         self._cluster.report_exits([*self._options.nodes, *sorted(proxies), *managers], self._find_server)
+        await self.deployment.find_logs()
         self._settled = await self.deployment.wait_until_settled()
         # A node may have started its manager only after it had joined the cluster.
         await self._returns.survey(await self.deployment.find_managers(), sorted(proxies))

@@ -35,6 +35,7 @@ def observe(tmp_path, monkeypatch):
             log=log, expects_exit=False, log_path="log", service=SimpleNamespace(container=name)
         )
         container.name = name
+        container.read_log_files = mock.AsyncMock(return_value=())
         engine = mock.Mock(environment={"PATH": f"{tmp_path}:{os.environ['PATH']}"})
         asyncio.get_running_loop().set_exception_handler(
             lambda _, context: warnings.append(context["message"])

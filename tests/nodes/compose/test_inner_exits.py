@@ -6,8 +6,8 @@ from unittest import mock
 import pytest
 
 from nodes.compose import server_process
-from nodes.compose.discovery import shows_running_server
-from nodes.compose.inner_exits import LogLine, find_crashes
+from nodes.compose.inner_exits import find_crashes
+from nodes.compose.log_files import LogLine, shows_running_server
 from nodes.compose.server_process import ProcessEnd, ServerProcess, ServerWatch
 
 MINUTE_NS = 60 * 10**9

@@ -154,9 +154,33 @@ def run_postgresql(event, options="", *, code):
 @pytest.mark.long
 def test_a_crash_that_is_logged_only_in_a_file_is_noticed():
     crash = 'kill -SEGV $(ask "select min(pid) from pg_stat_activity where client_addr is not null")'
-    output = run_postgresql(crash, "-c logging_collector=on", code=2)
-    assert "Acked cannot see the crashes of the database on db" in output
-    assert "ended, and the server restarted" in output
+    output = run_postgresql(crash, "-c logging_collector=on", code=1)
+    assert "servers/crash/sigsegv" in Path("runs/latest/results.json").read_text()
+    assert "ended, and the server restarted" not in output, "one restart was reported twice"
+    assert "terminated by signal 11" in Path("runs/latest/logs/db/container.log").read_text()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        ("--logfile server.log", 0),
+        ("--logfile /tmp/server.log --loglevel warning", 0),
+        ("--logfile server.log --rename-command CONFIG ''", 0),
+        ("--loglevel warning", 0),
+        ("--logfile /dev/null", 2),
+    ],
+)
+def test_a_run_passes_only_if_the_log_of_its_database_can_be_read(options, code):
+    output = run_kill({"db": service(f"exec {REDIS} {options}")}, code=code)
+    assert ("Acked cannot see the crashes of the database on db" in output) == bool(code)
+
+
+@pytest.mark.long
+def test_output_that_docker_may_have_discarded_is_inconclusive():
+    flood = "n=0; while [ $$((n += 1)) -le 3000 ]; do printf '%0999d\\n' 0; done"
+    services = {"db": service(f"{flood}; exec {REDIS}")}
+    assert "logs/db/container.log is truncated" in run_kill(services, "--set=log_limit_mb=1", code=2)
 
 
 @pytest.mark.long

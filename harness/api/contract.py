@@ -84,6 +84,10 @@ class Guarantee(enum.StrEnum):
     """A write is never lost once it has been acknowledged, or returned by a read from any node."""
 
 
+SCENARIO_GUARANTEE = "scenario-guarantee"
+"""The name of the rule that forbids a loss only because of the scenario's `Guarantee`."""
+
+
 class Permit(enum.StrEnum):
     """An event that permits the loss of an acknowledged write. `TEXTS` describes each event."""
 
@@ -155,6 +159,11 @@ class CopyRules(Struct, frozen=True, kw_only=True):
     def degrades_by_itself(self) -> bool:
         """Whether writes resume without any intervention while too few replicas answer."""
         return self.degrades_silently or (self.degrades and not self.degrades_only_if_canceled)
+
+    @property
+    def requires_second_disk(self) -> bool:
+        """Whether a write must be on at least two disks, so that it can survive the destruction of one."""
+        return self.count > 1 and self.replica_storage is Medium.DISK
 
 
 class FailoverRules(Struct, frozen=True, kw_only=True):

@@ -184,6 +184,8 @@ def _describe_losses(result: BatchResult) -> str:
     totals = result.totals
     writes = plural(totals.looked_for, "acknowledged write")
     modes = [mode.mode for mode in result.modes if mode.lost]
+    if qualified := overview.describe_violation_without_loss(result):
+        return qualified
     if not totals.lost:
         return f"Of {writes}, none was lost." if totals.looked_for else ""
     if len(result.modes) > 1 and modes:

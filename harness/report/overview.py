@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from harness.analysis.log_patterns import pattern_of
+from harness.api.contract import SCENARIO_GUARANTEE
 from harness.record.batch_result import (
     BatchFinding,
     BatchResult,
@@ -33,6 +34,9 @@ MOST_NAMED = 3
 
 LONG_WAIT_S = 8.0
 """The report of a batch of runs mentions a blocked primary only if it was blocked for at least this long."""
+
+_LOSS_CLAUSES = ("forbidden-loss", "forbidden-dirty-read", "lost-in-replay", "lost-write")
+"""The clauses of causes that consist of a loss. Any other cause is a violation, whatever losses followed."""
 
 _WHAT_HAPPENED = {
     TestCaseState.FAILING: "broke {its} guarantee",
@@ -73,11 +77,23 @@ def first_names(names: Sequence[str]) -> str:
 
 
 def only_unexpected(test_case: TestCaseResult) -> bool:
-    """Return whether the test case failed only because its scenario's `expect` field was not met."""
-    checks = (
-        test_case.example.checks if test_case.example and test_case.state is TestCaseState.FAILING else ()
-    )
-    return {check.checker for check in checks if check.verdict is Verdict.FAILED} == {EXPECTATIONS}
+    """Return whether the test case failed only because its scenario demands more than the mode guarantees.
+
+    A scenario does so with its fields `expect` and `guarantee`.
+    """
+    run = test_case.example
+    if run is None or test_case.state is not TestCaseState.FAILING:
+        return False
+    if {check.checker for check in run.checks if check.verdict is Verdict.FAILED} == {EXPECTATIONS}:
+        return True
+    violations = [cause for cause in run.causes if cause.verdict is Verdict.FAILED]
+    return bool(violations) and all(map(_breaks_only_scenario, violations))
+
+
+def _breaks_only_scenario(cause: RootCause) -> bool:
+    if cause.checker == EXPECTATIONS:
+        return True
+    return cause.clause in _LOSS_CLAUSES and set(cause.rules) == {SCENARIO_GUARANTEE}
 
 
 def examples(test_cases: Sequence[TestCaseResult]) -> list[RunSummary]:
@@ -90,13 +106,34 @@ def describe_totals(result: BatchResult) -> str:
     totals = result.totals
     over = f" over {plural(totals.failovers, 'failover')}" if totals.failovers else ""
     sentences = []
-    if totals.looked_for:
+    if qualified := describe_violation_without_loss(result):
+        sentences.append(qualified)
+    elif totals.looked_for:
         sentences.append(f"{lost_of(totals.lost, totals.looked_for)}{over}{loss_statuses(result)}.")
     if totals.deletes:
         sentences.append(f"The writes include {plural(totals.deletes, 'delete')}.")
     if totals.lost_in_final_cut:
         sentences.append(f"The final power cuts caused {totals.lost_in_final_cut:,} of the losses.")
     return " ".join(sentences)
+
+
+def describe_violation_without_loss(result: BatchResult) -> str:
+    """Return a sentence for a batch in which no write counts as lost although a node had wrong data, or "".
+
+    A write counts as lost only if the final state lacks it, and that state is read from the primary.
+    """
+    if result.totals.lost or not result.totals.looked_for:
+        return ""
+    runs = examples([case for case in result.test_cases if case.state is TestCaseState.FAILING])
+    violations = (cause for run in runs for cause in run.causes if cause.verdict is Verdict.FAILED)
+    if (cause := next(filter(_concerns_data, violations), None)) is None:
+        return ""
+    writes = plural(result.totals.looked_for, "acknowledged write")
+    return f"The cluster as a whole kept its {writes}, but {brief(cause.title)}."
+
+
+def _concerns_data(cause: RootCause) -> bool:
+    return cause.wrong_data or bool(cause.lost) or cause.checker == "convergence"
 
 
 def limits_of_totals(result: BatchResult) -> Iterator[str]:

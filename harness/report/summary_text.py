@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from harness.analysis import problems
 from harness.api import events
 from harness.api.checker import CheckResult
+from harness.api.contract import StorageRules
 from harness.api.machine import describe_unexpected_exits
 from harness.api.run_state import Lag, Rpo
 from harness.record.result import EXPECTATIONS, Latency, Outage, RunResult
@@ -160,17 +161,21 @@ def storage_limits(runs: Iterable[RunResult | RunSummary]) -> list[str]:
     If the runs have different guarantees, each sentence starts with the systems to which it applies.
     """
     systems = defaultdict[str, set[str]](set)
-    limits: dict[str, None] = {}
     for run in runs:
         if run.storage:
-            replicated = run.nodes != 1
-            sentence = run.storage.describe(replicated=replicated)
-            systems[sentence].add(run.system)
-            if not (run.storage.tolerates_both if replicated else run.storage.tolerates_damage):
-                limits[sentence] = None
+            systems[_storage_limit(run.storage, replicated=run.nodes != 1)].add(run.system)
+    limits = [sentence for sentence in systems if sentence]
     if len(systems) == 1:
-        return list(limits)
+        return limits
     return [f"{', '.join(sorted(systems[sentence]))}: {sentence}" for sentence in limits]
+
+
+def _storage_limit(storage: StorageRules, *, replicated: bool) -> str:
+    """Name only what is not covered, because the mode decides whether the other storage faults are."""
+    uncovered = [] if storage.tolerates_damage else ["corrupted data on a disk"]
+    if replicated and not storage.tolerates_erasure:
+        uncovered.append("an erased disk")
+    return f"The guarantee does not cover {' or '.join(uncovered)}." if uncovered else ""
 
 
 def disk_notes(runs: Sequence[RunResult | RunSummary], *, short: bool = False) -> list[str]:

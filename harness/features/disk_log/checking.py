@@ -27,6 +27,7 @@ from harness.api.checker import (
     result_of,
     violation,
 )
+from harness.api.contract import SCENARIO_GUARANTEE
 from harness.api.copies import Copy
 from harness.api.suspects import find_suspects
 from harness.features.disk_log.planning import Planner, acknowledged_ns, holders_at
@@ -210,9 +211,17 @@ class _ReplayCheck:
             operations=[write.id for write in writes],
             lost=True,
             lost_ns=replay.at_ns,
+            rules={SCENARIO_GUARANTEE: len(writes)} if self._mode_permits(writes) else {},
             site=LossSite(nodes=nodes, from_ns=write.call_ns, until_ns=replay.at_ns, cause_ns=replay.at_ns),
         )
         return violation(diagnosis.title, diagnosis=diagnosis)
+
+    def _mode_permits(self, missing: Sequence[Operation]) -> bool:
+        """Return whether only the scenario's `guarantee` forbids the loss of these writes."""
+        if self._run.guarantee is None:
+            return False
+        planner = Planner(replace(self._run, guarantee=None), self._log)
+        return all(planner.permits_loss(self._replay, self._record, write) for write in missing)
 
     def _onset(self, missing: Sequence[Operation]) -> tuple[str, Sequence[ExplanationLine]]:
         """Return a sentence and lines that name the last fault or restart before the first suspect write."""

@@ -21,6 +21,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.api.checker import ExplanationLine
+from harness.api.contract import SCENARIO_GUARANTEE
 from harness.api.protocol import ProtocolSearch, ProtocolState
 from harness.batch.plan.suite import ListedRuns, RecordingPolicy
 from harness.batch.record.records import Batch, JournalEntry
@@ -155,6 +156,8 @@ def perform(
         lines=tuple(ExplanationLine(*line) for line in violation.lines),
     )
     replay_search = replace(search, schedules=1, shrink=False, replay=violation.schedule)
+    if search.expect_no_loss and not simulator.search(replace(replay_search, expect_no_loss=False)).violation:
+        cause = replace(cause, rules={SCENARIO_GUARANTEE: 1})
     summary = replace(summary, verdict=Verdict.FAILED, headline=violation.title, causes=(cause,))
     return summary, (), msgspec.json.format(msgspec.json.encode(replay_search)) + b"\n"
 

@@ -106,6 +106,15 @@ def test_a_scenario_that_permits_no_loss_holds_copies_in_memory_to_a_disk() -> N
     assert plan(replace(run, guarantee=Guarantee.NO_LOSS), LATE)[0].withheld == ("n1",)
 
 
+@pytest.mark.parametrize(
+    ("mode", "rules"), [(Mode.SEMI_SYNC_MEMORY, {"scenario-guarantee": 1}), (Mode.SEMI_SYNC, {})]
+)
+def test_a_loss_says_whether_only_the_scenario_forbids_it(mode: Mode, rules: dict[str, int]) -> None:
+    run = replace(original(mode, failover=Failover.MANUAL), guarantee=Guarantee.NO_LOSS)
+    _, (cause,) = group_findings([check(run, LATE, [], "n1")])
+    assert (cause.clause, cause.rules) == ("lost-in-replay", rules)
+
+
 def test_nothing_is_replayed_after_a_fault_that_the_contract_does_not_cover() -> None:
     run = original(Mode.QUORUM, "disk-loss")
     run = replace(run, contract=run.contract.with_storage(tolerates_erasure=False))

@@ -203,4 +203,5 @@ def test_expect_no_loss_applies_to_the_search_and_to_its_replay() -> None:
     assert "Protocol simulation: passed" in acked(*command)[1]
     code, out, _ = acked(*command, "--expect-no-loss")
     assert code == 1 and [each["key"] for each in saved()["findings"]] == [f"{PROTOCOL}/lost-write"]
+    assert "broke its guarantee" not in " ".join(out.split())
     assert acked(*shlex.split(re.findall(r"repeat +acked (.*)", out)[0]))[0] == 1

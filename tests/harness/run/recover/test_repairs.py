@@ -58,7 +58,7 @@ def test_reports_name_the_storage_faults_that_the_guarantee_does_not_cover(tmp_p
     fake = FakeRun(tmp_path)
     fake.system = TrustsItsDisk()
     result = fake.execute()
-    sentence = "The guarantee covers an erased disk, but not corrupted data on a disk."
+    sentence = "The guarantee does not cover corrupted data on a disk."
     assert f"  note: {sentence}" in summary_text.lines(result)
     assert summarize(result, directory=None).storage == result.storage
 
@@ -74,7 +74,7 @@ def test_different_storage_guarantees_name_their_systems():
         for system, tolerated in tolerates_damage.items()
     ]
     assert summary_text.storage_limits(runs) == [
-        "mysql, redis: The guarantee covers an erased disk, but not corrupted data on a disk."
+        "mysql, redis: The guarantee does not cover corrupted data on a disk."
     ]
 
 

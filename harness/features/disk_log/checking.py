@@ -82,8 +82,12 @@ def check(run: RecordedRun, log: DiskLog | None, replayed: Sequence[RecordedRun]
         recognized = share_of(planner.recognized, len(planner.searched), "write")
         parts = [f"the copies were not measured, because only {recognized} could be recognized on a disk"]
     if planner.until_ns < (run.state.stopped_ns or 0):
-        why = "a disk log was full" if planner.until_ns == log.until_ns else "a fault exceeded the guarantee"
+        was_full = planner.until_ns == log.until_ns
+        why = "a disk log was full" if was_full else "a fault exceeded the guarantee"
         parts.append(f"the check ends at {_at(planner.until_ns)}, when {why}")
+        if was_full and log.must_cover_run and not findings:
+            advice = "Shorten the run or lower its rate, and make sure that the host's disk has space."
+            findings.append(inconclusive_finding(parts[-1], advice, label="log-full"))
     permitted = ", which the mode permits" if lost_count and not findings else ""
     parts.append(
         f"{plural(recovered_count, 'replayed power cut')} lost {plural(lost_count, 'write')}{permitted}"

@@ -32,6 +32,9 @@ class DiskLog(Struct, frozen=True, kw_only=True):
 
     until_ns: Int64
     """The logs of all nodes are complete up to this time."""
+    must_cover_run: bool = False
+    """Whether the run is inconclusive if the logs end before its clients do. The rounds of `combinations` fill a
+    time limit instead, so any number of them is a complete test."""
     copies: Mapping[int, tuple[Copy, ...]]
     """The durable copies of each write that was searched for, by the id of its operation."""
     replayable: tuple[int, ...] = ()

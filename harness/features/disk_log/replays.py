@@ -186,7 +186,7 @@ class DiskLogRun(RunPart):
                 return
             done.append(replayer.replay)
             log = replace(log, replays=tuple(done))
-            so_far = replace(log, replayable=(), complete=True)
+            so_far = replace(log, replayable=(), must_cover_run=False, complete=True)
             result = await asyncio.to_thread(check_replays, original, run.recording, so_far)
             files.write_json(run.directory / DISK_LOG_FILE, log)
             if result.verdict is not Verdict.PASSED:  # keep the disks of this instant as evidence
@@ -217,7 +217,11 @@ async def _search_disk_logs(
         element = run.workload.writes(write)[0]
         if element in copies_by_element:
             copies_by_write[write.id] = copies_by_element[element]
-    return DiskLog(until_ns=min(ends_ns) - origin_ns, copies=copies_by_write)
+    return DiskLog(
+        until_ns=min(ends_ns) - origin_ns,
+        must_cover_run=not run.scenario.combinations_s,
+        copies=copies_by_write,
+    )
 
 
 class _Replayer:

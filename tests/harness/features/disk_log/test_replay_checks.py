@@ -331,3 +331,11 @@ def test_a_primary_that_the_system_has_chosen_must_have_the_writes(
     replayed = replace(replay_of(run, []), statuses=statuses)
     log = replace(LATE, replays=tuple(plan(run, LATE)[:1]))
     assert checking.check(run, log, [replayed]).verdict is verdict
+
+
+def test_a_disk_log_that_ends_before_the_run_is_inconclusive() -> None:
+    log = replace(SAFE, must_cover_run=True)
+    assert check(original(), log, [1]).verdict is Verdict.PASSED
+    full = replace(log, until_ns=ms(500))
+    assert [finding.label for finding in check(original(), full, [1]).findings] == ["log-full"]
+    assert check(original(), full, []).verdict is Verdict.FAILED

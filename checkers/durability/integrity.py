@@ -15,7 +15,7 @@ value. `AnomalousReads` lists the reads of the run that contradict those final r
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import chain
+from itertools import chain, starmap
 
 import numpy as np
 from msgspec import Struct
@@ -348,6 +348,14 @@ def _must_survive(facts: RunFacts, increment: Operation) -> bool:
     return epoch < lineage.reliable_below and bool(lineage.contains(epoch, increment.epoch, increment.offset))
 
 
+def _unfinished_check(whose: str, why: str) -> Finding:
+    title = f"the check of the files of {whose} did not finish: {why}"
+    finding = inconclusive_finding(title, label="unfinished-check", uncertainty=Uncertainty.TIMEOUT)
+    # A check that compares the nodes, as etcd's does, has no result if all of them have different data.
+    diagnosis = Diagnosis(clause=finding.label, title=title, possible_causes=("convergence/nodes-differ",))
+    return replace(finding, diagnosis=diagnosis)
+
+
 class Integrity(Checker):
     """Checks that no server reports corruption, and that the system's own tool finds none on any node."""
 
@@ -359,14 +367,7 @@ class Integrity(Checker):
         return bool(has_check or corruption.all_evidence(run))
 
     def check(self, run: RecordedRun) -> CheckResult:
-        unfinished = [
-            inconclusive_finding(
-                f"the check of the files of {whose} did not finish: {why}",
-                label="unfinished-check",
-                uncertainty=Uncertainty.TIMEOUT,
-            )
-            for whose, why in sorted(run.state.unfinished_inspections.items())
-        ]
+        unfinished = list(starmap(_unfinished_check, sorted(run.state.unfinished_inspections.items())))
         if findings := corruption.evaluate(run):
             nodes = names({evidence.node for evidence in corruption.all_evidence(run)})
             are_permitted = all(finding.verdict is Verdict.PASSED for finding in findings)

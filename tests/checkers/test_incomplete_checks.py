@@ -8,6 +8,7 @@ from checkers.consistency.sessions import Sessions
 from checkers.consistency.stale_reads import Recency, Staleness
 from checkers.durability.integrity import Integrity
 from checkers.durability.node_logs import Retention
+from harness.analysis.grouping import group_findings
 from harness.analysis.run_analysis import check_expectations
 from harness.api import Inspection, Mode
 from harness.api.checker import inconclusive_result
@@ -72,6 +73,15 @@ def test_integrity_confirms_only_the_nodes_that_were_inspected():
     run = Script().run(inspections={"n1": Inspection(by="fsck")}, unchecked_files={"n2": "it is down"})
     assert Integrity().check(run).summary == "fsck found no damage on n1"
     assert not Integrity().check(Script().run(unchecked_files={"n2": "it is down"})).applies
+
+
+def test_a_comparison_that_fails_because_the_nodes_differ_is_no_further_problem():
+    unfinished = Integrity().check(Script().run(unfinished_inspections={"n1": "no peer has this hash"}))
+    differ = inconclusive_result("convergence", "the nodes differ", label="nodes-differ")
+    _, (alone,) = group_findings([unfinished])
+    _, (explained,) = group_findings([differ, unfinished])
+    assert alone.key == "inconclusive/integrity/unfinished-check"
+    assert explained.key == "inconclusive/convergence/nodes-differ"
 
 
 def test_retention_is_inconclusive_if_a_node_exits_before_it_reports_its_log():

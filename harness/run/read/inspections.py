@@ -68,7 +68,8 @@ async def inspect_at_end(run: RunContext, node: str, *, is_readable: bool) -> No
     async def is_due(_: NodeError) -> bool:
         # Other checks report a server that does not work. One that was only silent may have answered since.
         kinds = {absence.kind for absence in state.absences if absence.node == node}
-        return is_readable and bool(state.recovered) and kinds <= {AbsenceKind.SILENT}
+        works = is_readable and bool(state.recovered) and kinds <= {AbsenceKind.SILENT}
+        return works and not _may_be_damaged(run, node)
 
     result = await _inspect_until_finished(run, node, is_due)
     # This result replaces that of an earlier round of final reads.
@@ -159,11 +160,12 @@ async def _is_due_before_rebuild(run: RunContext, node: str, began_ns: int, erro
 
     Most checks need a running server. Acked starts none for a check, because its recovery would change the files.
     """
+    if _may_be_damaged(run, node):
+        return False
     for injection in run.injections.injections:
-        is_target = node in injection.targets
-        if is_target and injection.has_effect(*UNRELIABLE_DISK):
-            return False
-        may_interfere = injection.has_effect(Effect.NETWORK_CUT) or (is_target and injection.effects)
+        may_interfere = injection.has_effect(Effect.NETWORK_CUT) or (
+            node in injection.targets and injection.effects
+        )
         if may_interfere and _was_active(injection, began_ns):
             return False
     return isinstance(error, _OutOfTime) or bool(await ask(run.system, (node,)))
@@ -211,6 +213,14 @@ async def _inspect(run: RunContext, node: str, limit_s: float) -> Inspection | N
                 f"{injection.fault} was active during the check, which reported: {inspection.damage[0]}"
             )
     return replace(inspection, damage=tuple(map(run.mask.text, inspection.damage[:DAMAGE_LINES])))
+
+
+def _may_be_damaged(run: RunContext, node: str) -> bool:
+    """Return whether a fault may have damaged the present files of a node, which permits any corruption there."""
+    return any(
+        node in injection.targets and injection.has_effect(*UNRELIABLE_DISK) and node not in injection.rebuilt
+        for injection in run.injections.injections
+    )
 
 
 def _was_active(injection: Injection, since_ns: int) -> bool:

@@ -163,9 +163,8 @@ async def _is_due_before_rebuild(run: RunContext, node: str, began_ns: int, erro
     if _may_be_damaged(run, node):
         return False
     for injection in run.injections.injections:
-        may_interfere = injection.has_effect(Effect.NETWORK_CUT) or (
-            node in injection.targets and injection.effects
-        )
+        affects_node = node in injection.targets and injection.effects
+        may_interfere = affects_node or injection.has_effect(Effect.NETWORK_CUT)
         if may_interfere and _was_active(injection, began_ns):
             return False
     return isinstance(error, _OutOfTime) or bool(await ask(run.system, (node,)))

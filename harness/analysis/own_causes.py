@@ -125,7 +125,8 @@ def _departures(scenario: Scenario, system: System) -> Iterator[str]:
 
 def _own_settings(scenario: Scenario, system: System) -> Iterator[str]:
     """Yield the path of each setting, except for those that the matrix sets on the adapter's advice."""
-    not_own = {*_paths(system.traits.probe_settings), *(timeout.name for timeout in system.timeouts)}
+    advised = (*_paths(system.traits.probe_settings), *_paths(system.traits.growing_log_settings))
+    not_own = {*advised, *(timeout.name for timeout in system.timeouts)}
     return (path for path in _paths(scenario.settings) if path not in not_own)
 
 

@@ -308,6 +308,11 @@ def writes_attempted(
     return Condition(ConditionKind.TRIED, subjects, since, after, count, round(seconds, 3))
 
 
+def stored_alone(timing: ScenarioTiming, *, of: str, since: str) -> Condition:
+    """Return the condition that a node without peers has had the opportunity to acknowledge a write."""
+    return Condition(ConditionKind.STORED_ALONE, (of,), since, seconds=round(3 * timing.calm_s, 3))
+
+
 def writes_acknowledged(
     *, since: str | None = None, after: str | None = None, count: int = SOME_WRITES
 ) -> Condition:

@@ -77,7 +77,7 @@ def to_accept(result: BatchResult) -> Section:
 def _has_unmet_precondition(run: RunSummary) -> bool:
     if run.interrupted:  # the run had no time to meet it
         return False
-    return any(precondition.applies and not precondition.met for precondition in run.preconditions)
+    return any(precondition.is_missed for precondition in run.preconditions)
 
 
 def _investigate(cause: RootCause, run: RunSummary) -> str:

@@ -118,6 +118,10 @@ def _stored_offset(sample: StatusSample) -> int:
 
 def _stepped_down_too_soon(window: Window, stepped_down_s: float, *, stored_later: bool) -> bool:
     """Return whether the primary gave up its role in less time than a write needs, or before its flush ended."""
+    earlier = (sample for sample in reversed(window.observed.samples) if sample.at_ns < window.from_ns)
+    last_role = next((sample.role for sample in earlier if sample.node in window.nodes and sample.role), None)
+    if last_role not in (Role.PRIMARY, None):
+        return False  # it had stepped down before this fault, which is how it prevents writes
     injecting_s = (window.from_ns - window.injection.from_ns) / 1e9
     if injecting_s + stepped_down_s < median(window.observed.calm_latencies_s or [0]):
         return True

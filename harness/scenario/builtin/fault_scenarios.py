@@ -45,6 +45,7 @@ from harness.api.fault_scenario import (
     rejoin,
     restart,
     sleep,
+    stored_alone,
     took_effect,
     without_successor,
     writes_acknowledged,
@@ -169,10 +170,9 @@ def _write_alone(timing: ScenarioTiming, seconds: float, primary: str = "old") -
     if not (waits or timing.real_database):
         yield timing.require(Condition(ConditionKind.ACKNOWLEDGED, (primary,), since="alone"))
         return
-    patience_s = round(3 * timing.calm_s, 3)
-    stored = Condition(ConditionKind.STORED_ALONE, (primary,), since="alone", seconds=patience_s)
+    stored = stored_alone(timing, of=primary, since="alone")
     yield timing.require(stored)
-    attempts_s = seconds if waits else max(seconds, patience_s)
+    attempts_s = seconds if waits else max(seconds, stored.seconds)
     yield timing.require(writes_attempted(attempts_s, of=primary, since="alone"))
 
 

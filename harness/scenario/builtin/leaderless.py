@@ -16,6 +16,7 @@ from harness.api.fault_scenario import (
     heal,
     restart,
     sleep,
+    stored_alone,
     took_effect,
     writes_acknowledged,
     writes_attempted,
@@ -69,6 +70,7 @@ def _minority_destroyed(timing: ScenarioTiming) -> Iterator[Step]:
     yield timing.require(NEXT_WRITE)
     yield Inject("partition", minority, name="alone", options={"shape": "halves"})
     yield sleep(timing.beyond_s)
+    yield timing.require(stored_alone(timing, of="alone", since="alone"))
     yield timing.require(writes_attempted(timing.beyond_s, of="alone", since="alone"))
     yield Inject("disk-loss" if contract.storage.tolerates_erasure else POWER_CUT, minority, name="destroyed")
     yield sleep(LAG_S)

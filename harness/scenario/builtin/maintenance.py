@@ -30,6 +30,7 @@ from harness.api.fault_scenario import (
     rejoin,
     restart,
     sleep,
+    stored_alone,
     took_effect,
     without_successor,
     writes_acknowledged,
@@ -102,6 +103,7 @@ def _replicas_stopped(timing: ScenarioTiming) -> Iterator[Step]:
         yield Inject("stop", "next", name=name)
         yield sleep(LAG_S)
         yield timing.require(writes_attempted(timing.beyond_s, of="old", since=name))
+    yield timing.require(stored_alone(timing, of="old", since=names[-1]))
     yield from destroy_primary(timing, heal("old", *names), primary="$old", replicas_down=names[-1])
     yield from map(took_effect, names)
 

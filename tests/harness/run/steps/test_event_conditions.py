@@ -83,6 +83,12 @@ STEPS_DOWN = [status(10.5, "n1", Role.REPLICA), status(10.8, "n1", Role.REPLICA)
         pytest.param(11, [REPLICA, status(10.2, "n1", Role.PRIMARY, 70)], False, id="it has nothing new"),
         pytest.param(11, [REPLICA, status(10.2, "n1", Role.PRIMARY, 73, flushed=70)], False, id="it flushes"),
         pytest.param(11, [status(10.2, "n1", Role.PRIMARY, 73)], False, id="no replica reports an offset"),
+        pytest.param(
+            99,
+            [write(1, took_s=2), status(8, "n1", Role.REPLICA), *STEPS_DOWN],
+            True,
+            id="it stepped down earlier",
+        ),
         pytest.param(13, [], True, id="it shows nothing for long enough"),
         pytest.param(13, [write(1, took_s=2)], False, id="an earlier write was slow"),
         pytest.param(

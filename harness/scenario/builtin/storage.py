@@ -38,7 +38,6 @@ from msgspec.structs import replace
 from harness.api.background import Level
 from harness.api.conditions import Condition, ConditionKind
 from harness.api.contract import Contract, Failover
-from harness.api.events import Medium
 from harness.api.fault_scenario import (
     BRIEF_S,
     LAG_S,
@@ -166,7 +165,7 @@ def why_not_covered(entry: Entry, contract: Contract) -> str:
         return "the guarantees do not cover a damaged record"
     if entry.fault is StorageFault.ERASED_DISK and not contract.storage.tolerates_erasure:
         return "the guarantees do not cover an erased node that returns under its old identity"
-    if entry.needs_second_copy and (copies.count < 2 or copies.replica_storage is Medium.MEMORY):
+    if entry.needs_second_copy and not copies.requires_second_disk:
         return "the mode does not guarantee a copy on a second disk"
     is_manual = contract.failover.kind is Failover.MANUAL
     if not contract.has_primary:

@@ -198,7 +198,7 @@ def test_the_batch_page_escapes_hostile_text_and_a_skipped_test_case_has_no_pass
 
 def test_junit_and_markdown_report_the_finding(directory, result):
     assert (
-        result.headline == "2 of 4 test cases passed; 1 test case broke its guarantee: lossy; "
+        result.headline == "2 of 4 test cases passed; 1 test case failed an expectation: lossy; "
         "1 test case was inconclusive: doubtful; all runs used simulated machines, not real processes"
     )
     lossy = result.test_cases[0].example

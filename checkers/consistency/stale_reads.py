@@ -4,7 +4,8 @@
 deposed primary that has not noticed the failover, or a new primary that has not caught up, can return an old
 state. Only leases prevent this. Manual failover and a forced promotion do not wait for a lease to expire, so a
 stale read is then a violation only if the primary did not change. A `peek`, which reads from one specific node,
-is always allowed to be stale.
+is always allowed to be stale. A delete that finds no key counts as a `get` if its node had acknowledged that key.
+On any other node it proves nothing, because few servers make such an answer wait as they do that of a read.
 
 `Staleness` checks that a `get_within` with a staleness bound of L ms shows every write that was acknowledged more
 than L ms earlier. A replica must refuse such a read unless a primary with a valid lease has contacted it in the
@@ -14,6 +15,8 @@ promotes a node, because the old primary may still hold its lease.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
 
 from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts, facts_of
@@ -59,10 +62,12 @@ class Recency(Checker):
         if result := without_final_state(self.name, run):
             return result
         answered = run.history.answered("get")
-        if not answered:
+        fruitless = [delete for delete in run.history.answered("delete") if not run.workload.writes(delete)]
+        if not (answered or fruitless):
             return not_applicable(self.name, "the primary answered no read")
         facts = facts_of(run)
         surviving = SurvivingWrites(facts)
+        answered += _as_reads(fruitless, surviving)
         misses = (
             (read, write) for read in answered for write in surviving.missed(read, before_ns=read.call_ns)
         )
@@ -78,6 +83,15 @@ class Recency(Checker):
         count = len({read.id for read, _ in stale})
         summary = f"of {reads_checked}, {count} missed an earlier acknowledged write"
         return result_of(self.name, summary, findings, exemptions=exemptions)
+
+
+def _as_reads(deletes: Iterable[Operation], surviving: SurvivingWrites) -> list[Operation]:
+    """Return an empty `get` for each of these deletes that missed a write of its own node."""
+    return [
+        replace(delete, f="get", value=None)
+        for delete in deletes
+        if any(write.node == delete.node for write in surviving.before(delete.args[0], delete.call_ns))
+    ]
 
 
 def _apply_rules(

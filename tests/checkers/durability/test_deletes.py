@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from checkers.consistency.convergence import Convergence
 from checkers.consistency.linearizability import Linearizable
+from checkers.consistency.stale_reads import Recency
 from checkers.durability.lost_writes import Durability
 from checkers.evidence.facts import facts_of
 from harness.api.contract import Mode
@@ -125,3 +126,14 @@ def test_the_name_of_a_key_that_is_never_deleted_does_not_exempt_its_reads():
     script.op("get", KEY, at=200, value=[], node="n1")
     script.final("n1", {KEY: [1]})
     assert Linearizable({}).check(script.run()).verdict is Verdict.FAILED
+
+
+@pytest.mark.parametrize(
+    ("node", "final", "verdict"),
+    [("n1", [1], Verdict.FAILED), ("n2", [1], Verdict.PASSED), ("n1", [], Verdict.PASSED)],
+)
+def test_a_delete_must_find_a_surviving_key_that_its_node_has_acknowledged(node, final, verdict):
+    script = with_key(Mode.QUORUM)
+    script.op("delete", KEY, at=200, value=False, node=node)
+    script.final("n1", {KEY: final})
+    assert Recency({}).check(script.run()).verdict is verdict

@@ -66,6 +66,14 @@ def check_preconditions(
     return result_of(NAME, _summary(findings, acknowledged, faults), findings, statistics=statistics)
 
 
+def of_setup(state: RunState) -> tuple[PreconditionResult, ...]:
+    """Return a result that makes the scenario not applicable if it could not show a missing flush in the setup."""
+    if not state.setup_flushed_by:
+        return ()
+    text = f"the files of the first start may have been flushed by {state.setup_flushed_by}"
+    return (PreconditionResult(that="unflushed-setup", met=False, text=text, applies=False),)
+
+
 def _summary(findings: Sequence[Finding], acknowledged: int, faults: FaultOutcomes) -> str:
     if len(findings) > 1:
         return f"{findings[0].title}, and {len(findings) - 1} more"

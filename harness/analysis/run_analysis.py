@@ -270,6 +270,7 @@ def _run_checks(run: RecordedRun, recording: Recording, *, killed: bool) -> RunR
     round_results = rounds.results_of(scenario, recording.step_outcomes, run.injections)
     if rounds_in(steps):
         precondition_results += (rounds.precondition_of(round_results),)
+    precondition_results += preconditions.of_setup(run.state)
     for feature in recording.features:
         precondition_results += tuple(feature.preconditions())
     measured = statistics.measure(run.history, run.workload, run.injections, state)

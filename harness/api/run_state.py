@@ -205,6 +205,8 @@ class RunState(Struct, kw_only=True):
     """True if the run was ended because the adapter blocked the event loop."""
     absences: tuple[Absence, ...] = ()
     """The servers that had not returned, or did not replicate again, when the recovery phase ended."""
+    setup_flushed_by: str = ""
+    """With `unflushed_setup`, what may have flushed the files of the first start in place of the servers."""
     first_start_s: float = 0.0
     """How long the servers took from their first start until each of them had a role."""
     restarted: tuple[str, ...] = ()

@@ -397,9 +397,8 @@ class RunContext:
 
     def _on_action(self, node: str, action: str) -> None:
         if action == FLUSH_FILE_SYSTEM and self.scenario.unflushed_setup and not self.started.is_set():
-            self.warn(
-                "the adapter flushed a whole disk during setup, which hides a missing flush in the first start. "
-                "Skip that flush if `config.unflushed_setup` is true"
+            self.state.setup_flushed_by = (
+                "the adapter, which must not flush a whole disk if `config.unflushed_setup` is true"
             )
         line = {"at_ns": self.clock.now_ns(), "node": node, "action": self.mask.text(action)}
         if self._actions:

@@ -199,9 +199,7 @@ async def _start_until_writable(run: RunContext, session: Session) -> str | None
     if primary and not run.simulated:
         await wait_for_copies(run, primary, deadline.left_s)
     if run.scenario.unflushed_setup and ready_s - deadline.left_s > WRITEBACK_S:
-        run.warn(
-            f"the first start took more than {WRITEBACK_S:g} s, so the kernel may have flushed its earliest files"
-        )
+        run.state.setup_flushed_by = f"the kernel, because that start took more than {WRITEBACK_S:g} s"
     return primary
 
 

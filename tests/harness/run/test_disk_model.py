@@ -114,3 +114,21 @@ def test_a_report_says_that_a_backend_tears_no_writes() -> None:
     state = RunState(partial_writes=PartialWrites(torn=None, short=None, intended=False))
     (sentence,) = summary_text.partial_writes(entry("a", state=state).summary)
     assert "does not tear writes" in sentence
+
+
+FLUSHING_ADAPTER = """
+from nodes.systems.sqlite.system import SqliteSystem
+
+class Flushing(SqliteSystem):
+    async def start(self, machine):
+        await super().start(machine)
+        await machine.flush(machine.directory, file_system=True)
+"""
+
+
+@pytest.mark.needs("power cuts", "sqlite3")
+def test_a_power_cut_after_a_flushed_setup_is_not_a_pass() -> None:
+    Path("adapter.py").write_text(FLUSHING_ADAPTER)
+    options = ("--system=./adapter.py:Flushing", "--nodes=1", "--scenario=early-power-cut")
+    result = acked("verify", *options, separate=True, code=2)
+    assert "may have been flushed by the adapter" in " ".join(result.text.split())

@@ -255,15 +255,16 @@ class ComposeCluster(AddressSwitch):
         """Find the log files of a node's database, and return whether it has any. `path` names one, if known."""
         machine = self.machines[node]
         container = self.containers[node]
-        log_files = LogFiles(machine.disk.directory, self._known_lines, self._config.log_limit_mb)
+        directories = (machine.layer_of(node), *filter(None, self.storage.places[node].values()))
+        log_files = LogFiles(
+            directories, machine.disk.directory, self._known_lines, self._config.log_limit_mb
+        )
         pids = await container.processes()
         file = self.host_path(node, path) if path else None
         if file and await asyncio.to_thread(file.is_file):
             await asyncio.to_thread(log_files.follow, file, pids)
-        else:
-            directories = (machine.layer_of(node), *filter(None, self.storage.places[node].values()))
-            if not await asyncio.to_thread(log_files.find, directories, self._began_ns, pids):
-                return False
+        elif not await asyncio.to_thread(log_files.find, self._began_ns, pids):
+            return False
         container.log_files = log_files
         return True
 

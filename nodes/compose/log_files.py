@@ -1,7 +1,8 @@
 """Reads the log of a database that writes it to files in its container, as with PostgreSQL's `logging_collector`.
 
 `LogFiles.find` looks for a file in which the server has announced that it is ready. From then on, `read` collects
-the new lines of that file and of its *successors*, whose names differ from it only in a number or a date.
+the new lines of that file and of its *successors*, whose names differ from it only in a number or a date. It
+also repeats the search, because a server may name its log after the host name, which changes with the container.
 
 A line must be attributed to the node that wrote it, because a fault may permit a crash on one node only:
 
@@ -16,7 +17,8 @@ import os
 import re
 import stat
 import threading
-from collections.abc import Collection, Iterable, Iterator
+import time
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -33,6 +35,10 @@ _STOPPED = re.compile(f"{ORDERLY_SHUTDOWN.pattern}|redirecting log output|ending
 """Matches the last line of a server, or the last one before its log goes elsewhere."""
 
 _DATE_PART = re.compile(r"\d+|Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec")
+
+_SEARCH_EVERY_NS = 1_000_000_000
+_MODIFIED_ERROR_NS = 100_000_000
+"""The modification time of a file may be this much too early, because the kernel uses a coarse clock for it."""
 
 _SEARCHED_BYTES = 1 << 20
 """How much of the end of a file is searched for the line with which the server has started."""
@@ -61,13 +67,18 @@ class _Position(NamedTuple):
 class LogFiles:
     """The log files of one container. All paths are those of the host.
 
+    `directories` are the container's writable layer and its volumes.
     `own_disk` is the directory of the disk that only this machine uses. `known_lines` has the hashes of the
     lines that have been read, and is the same set for all containers.
     """
 
-    def __init__(self, own_disk: Path, known_lines: set[int], limit_mb: int) -> None:
+    def __init__(
+        self, directories: Sequence[Path], own_disk: Path, known_lines: set[int], limit_mb: int
+    ) -> None:
         self.lines: list[LogLine] = []
         """The lines that were written after `find`. Each has the time at which its file was last modified."""
+        self._directories = directories
+        self._searched_ns = time.time_ns()
         self._own_disk = own_disk
         self._known_lines = known_lines
         self._limit_bytes = limit_mb << 20
@@ -86,15 +97,10 @@ class LogFiles:
         """Whether `read` needs the container's processes."""
         return not all(path.is_relative_to(self._own_disk) for path in tuple(self._positions))
 
-    def find(self, directories: Iterable[Path], since_ns: int, pids: Collection[int]) -> bool:
-        """Follow the logs below `directories` that were modified after `since_ns`. Return whether there is one."""
-        for directory in directories:
-            for parent, _, names in os.walk(directory):
-                for path in (Path(parent, name) for name in names):
-                    with suppress(OSError):  # the server has removed the file
-                        is_recent = path.lstat().st_mtime_ns >= since_ns
-                        if is_recent and _has_started(path) and self._is_own(path, pids):
-                            self.follow(path, pids)
+    def find(self, since_ns: int, pids: Collection[int]) -> bool:
+        """Follow the logs that were modified after `since_ns`. Return whether there is one."""
+        for path in self._search(since_ns, pids):
+            self.follow(path, pids)
         return bool(self._positions)
 
     def follow(self, path: Path, pids: Collection[int]) -> None:
@@ -114,6 +120,9 @@ class LogFiles:
         with self._reading:
             if not self._is_mounted:
                 return
+            if time.time_ns() - self._searched_ns >= _SEARCH_EVERY_NS:
+                for path in self._search(self._searched_ns - _MODIFIED_ERROR_NS, pids):
+                    self._positions[path] = _Position()
             for path in self._list_files(pids):
                 try:
                     self._read_file(path)
@@ -125,6 +134,19 @@ class LogFiles:
         with self._reading:
             self._is_mounted = is_mounted
             self._positions = dict.fromkeys(self._positions, _Position())
+
+    def _search(self, since_ns: int, pids: Collection[int]) -> list[Path]:
+        """Return the logs that are not followed yet, and were modified after `since_ns`."""
+        self._searched_ns = time.time_ns()
+        paths = []
+        for directory in self._directories:
+            for parent, _, names in os.walk(directory):
+                for path in (Path(parent, name) for name in names):
+                    with suppress(OSError):  # the server has removed the file
+                        is_new = path not in self._positions and path.lstat().st_mtime_ns >= since_ns
+                        if is_new and _has_started(path) and self._is_own(path, pids):
+                            paths.append(path)
+        return paths
 
     def _list_files(self, pids: Collection[int]) -> list[Path]:
         """Return the files that are followed, and then their new successors."""

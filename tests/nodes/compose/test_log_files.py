@@ -23,8 +23,8 @@ def read(log_files: LogFiles) -> list[str]:
 
 def following(disk: Path, known_lines: set[int]) -> LogFiles:
     append(disk / "log/db-Mon-1.log", f"a crash of last year\n{disk.name} {READY}\n")
-    log_files = LogFiles(disk, known_lines, limit_mb=1)
-    assert log_files.find([disk], 0, ())
+    log_files = LogFiles([disk], disk, known_lines, limit_mb=1)
+    assert log_files.find(0, ())
     return log_files
 
 
@@ -41,13 +41,13 @@ def test_the_new_lines_of_the_log_and_of_its_successors_are_read_once(tmp_path: 
 @pytest.mark.parametrize("text", ["starting\n", f"{READY}\ndatabase system is shut down\n", f"\0{READY}\n"])
 def test_a_file_without_a_running_server_is_no_log(tmp_path: Path, text: str) -> None:
     append(tmp_path / "db.log", text)
-    assert not LogFiles(tmp_path, set(), limit_mb=1).find([tmp_path], 0, ())
+    assert not LogFiles([tmp_path], tmp_path, set(), limit_mb=1).find(0, ())
 
 
 def test_a_file_from_before_the_run_is_no_log(tmp_path: Path) -> None:
     append(tmp_path / "db.log", f"{READY}\n")
     os.utime(tmp_path / "db.log", (1, 1))
-    assert not LogFiles(tmp_path, set(), limit_mb=1).find([tmp_path], 2 * 10**9, ())
+    assert not LogFiles([tmp_path], tmp_path, set(), limit_mb=1).find(2 * 10**9, ())
 
 
 def test_neither_a_link_nor_a_pipe_is_read(tmp_path: Path) -> None:
@@ -85,9 +85,9 @@ def test_a_file_that_a_power_cut_has_shortened_is_continued(tmp_path: Path) -> N
 def test_in_a_shared_volume_only_the_open_files_of_the_container_count(tmp_path: Path) -> None:
     for node in ("db1", "db2"):
         append(tmp_path / f"shared/{node}.log", f"{node} {READY}\n")
-    log_files = LogFiles(tmp_path / "disk", set(), limit_mb=1)
+    log_files = LogFiles([tmp_path / "shared"], tmp_path / "disk", set(), limit_mb=1)
     with (tmp_path / "shared/db1.log").open("a"):
-        assert log_files.find([tmp_path / "shared"], 0, [os.getpid()])
+        assert log_files.find(0, [os.getpid()])
     for node in ("db1", "db2"):
         append(tmp_path / f"shared/{node}.log", f"a crash of {node}\n")
     assert log_files.is_shared
@@ -103,3 +103,14 @@ def test_only_the_lines_of_the_run_count_towards_the_limit(tmp_path: Path) -> No
     read(log_files)
     read(log_files)
     assert log_files.is_full
+
+
+def test_a_log_with_another_name_is_found_after_a_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("nodes.compose.log_files._SEARCH_EVERY_NS", 0)
+    log_files = following(tmp_path, set())
+    append(tmp_path / "c0ffee.err", "a warning of the recovery\n")
+    assert read(log_files) == []
+    append(tmp_path / "c0ffee.err", f"{READY}\n")
+    assert read(log_files) == ["a warning of the recovery", READY]

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from harness.analysis import log_patterns, omitted_settings
 from harness.analysis.own_causes import applicable_risks, explains, exposes, lacks_copies
 from harness.api import Failover
-from harness.api.configuration import Configuration, Fix, Risk
+from harness.api.configuration import Configuration, FaultPattern, Fix, Risk
 from harness.api.interfaces import ServerConfiguration
 from harness.masking import Mask
 from harness.record.batch_result import ConfigAnswer, Explanation, LossCause, Snippet
@@ -246,7 +246,8 @@ def _caveat(before: RunSummary, after: RunSummary | None) -> str:
     """Return a warning unless the trial `after` shows that the fix removes any loss of the run `before`."""
     if after and after.lost:
         return f"NOT ENOUGH: {before.fault or before.name} still loses writes with the fix ({_lost(after)})."
-    if (before.lost or lacks_copies(before)) and not _is_confirmed(after):
+    is_torn = FaultPattern.TORN_PAGE in before.fault_patterns
+    if (before.lost or lacks_copies(before) or is_torn) and not _is_confirmed(after):
         return (
             f"NOT CONFIRMED: {before.fault or before.name} may still lose writes. "
             "That scenario has not passed with the fix."

@@ -101,7 +101,7 @@ class GaleraSettings(BaseSettings):
 
     def deployment(self) -> Deployment:
         cluster = f"Cluster: {', '.join(self.contract.nodes)}. Clients write to one node, as behind a proxy."
-        return self.parameters.deployment([cluster], self._warnings())
+        return self.parameters.deployment([cluster], self._omitted_by_server())
 
     def risks(self) -> Iterator[Risk]:
         """Yield the risks of these settings, the most severe first."""

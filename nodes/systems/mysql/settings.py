@@ -86,7 +86,7 @@ class BaseSettings(SqlSettings):
             self.parameters.force("skip_log_bin", "1", "as in your file")
         self.build = Build(flavor.name, config.settings)
 
-    def _warnings(self) -> Iterator[OmittedSetting]:
+    def _omitted_by_server(self) -> Iterator[OmittedSetting]:
         """Yield the durability options that Acked's server did not apply, although the user's server may."""
         if not (self.files and self._version):
             return
@@ -192,7 +192,9 @@ class BinlogSettings(BaseSettings):
             cluster.append("The server has no binary log.")
         if len(self.contract.nodes) > 1:
             cluster.append("Acked's replicas are read-only, follow by GTID, and log their updates.")
-        return self.parameters.deployment(cluster, warnings=self._role_warnings(), omitted=self._warnings())
+        return self.parameters.deployment(
+            cluster, warnings=self._role_warnings(), omitted=self._omitted_by_server()
+        )
 
     def _role_warnings(self) -> Iterator[str]:
         if self.semi_sync and is_on(self.parameters.values[self.of_source("wait_no_{}")]):

@@ -336,6 +336,8 @@ def test_a_torn_page_is_attributed_to_the_missing_doublewrite_buffer(tmp_path):
     assert [cause.setting for cause in explanation.causes] == ["innodb_doublewrite"]
     assert trial.scenario.settings["parameters"]["innodb_doublewrite"] == "ON"
     assert not any("innodb_doublewrite" in line for line in result.configuration.not_tested)
+    unconfirmed, _ = verify(tmp_path, {"all-lose-power": torn}, torn, config=config, **ON_GALERA)
+    assert "NOT CONFIRMED" in unconfirmed.configuration.snippet.text
 
 
 def test_the_trial_of_a_fix_accepts_the_omitted_settings(tmp_path):

@@ -14,8 +14,11 @@ cd /var/lib/mysql
 options="--no-defaults --datadir=$PWD --innodb-log-file-size=16M --skip-name-resolve"
 if [ ! -d app ]; then
     mariadb-install-db $options --skip-test-db >/dev/null
-    echo "FLUSH PRIVILEGES; CREATE DATABASE app; GRANT ALL ON app.* TO app IDENTIFIED BY 'secret';" |
-        mariadbd $options --bootstrap
+    mariadbd $options --bootstrap <<END
+FLUSH PRIVILEGES;
+CREATE DATABASE app;
+GRANT ALL ON app.* TO app IDENTIFIED BY 'secret';
+END
 fi
 exec mariadbd $options --socket="$PWD/socket" --default-storage-engine=MyISAM
 """

@@ -261,7 +261,7 @@ class ComposeCluster(AddressSwitch):
         )
         pids = await container.processes()
         file = self.host_path(node, path) if path else None
-        if file and await asyncio.to_thread(file.is_file):
+        if file is not None and await asyncio.to_thread(file.is_file):
             await asyncio.to_thread(log_files.follow, file, pids)
         elif not await asyncio.to_thread(log_files.find, self._began_ns, pids):
             return False

@@ -305,7 +305,11 @@ def stop(run: RunSummary) -> str:
 
 def preconditions(run: RunResult | RunSummary) -> Iterator[str]:
     """Yield a line for each precondition, which is something that must happen for the run to be conclusive."""
-    return (f"precondition {'met' if fact.met else 'not met'}: {fact.text}" for fact in run.preconditions)
+    for fact in run.preconditions:
+        if fact.possible:
+            yield f"precondition {'met' if fact.met else 'not met'}: {fact.text}"
+        else:
+            yield f"precondition not possible: {fact.text}"
 
 
 def left_out(run: RunResult | RunSummary) -> str:

@@ -54,8 +54,9 @@ def test_a_failed_write_of_the_server_outweighs_a_probe_that_finds_space(monkeyp
         fault = disk.DiskFull({"within_s": 0.01})
         return await fault.inject(world, ("n1",)) + await fault.evidence(world, ("n1",))
 
-    (evidence,) = asyncio.run(inject())
+    *refusals, evidence = asyncio.run(inject())
     assert (evidence.shown, evidence.idle) == (bool(failed_writes), False)
+    assert [refusal.refused_space for refusal in refusals] == ([True] if failed_writes else [])
 
 
 def test_a_disk_is_filled_again_if_the_server_has_freed_space(monkeypatch):

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.api.conditions import AFTER_HEAL, Condition, ConditionKind
+from harness.api.conditions import AFTER_HEAL, TOTALS, Condition, ConditionKind
 from harness.api.steps import Background, Block, Check, Heal, Inject, Parallel, Repeat, Sleep, Unmet, Wait
 from harness.record.recording import Recording
 from harness.run import lifecycle
@@ -68,8 +68,9 @@ def test_every_kind_of_step_is_read_and_written() -> None:
 def test_every_condition_is_written_with_all_of_its_keys(kind: ConditionKind) -> None:
     values = {"after": "old", "count": 7, "seconds": 2.5}
     given_values = {key: values[key] for key in step_file.CONDITION_KEYS.get(kind, ()) if key in values}
-    condition = Condition(kind, ("old",) if kind in step_file.CONDITION_KEYS else (), **given_values)
-    step = Check(condition) if kind in AFTER_HEAL else Wait(condition)
+    has_subject = kind in step_file.CONDITION_KEYS and kind not in TOTALS
+    condition = Condition(kind, ("old",) if has_subject else (), **given_values)
+    step = Check(condition) if kind in (*AFTER_HEAL, *TOTALS) else Wait(condition)
     steps = (Inject("kill", name="old"), Heal(("old",)), step)
     assert_survives_saving(msgspec.structs.replace(parse(""), steps=steps))
 

@@ -443,3 +443,13 @@ def test_a_log_that_outgrows_its_preallocated_part_recovers_from_a_short_write(t
     durably(again, frames(21, 2))
     again.close()
     assert opened(tmp_path).recovered.last == 22
+
+
+def test_a_frame_that_ends_with_its_file_is_checked_as_if_zeros_followed(tmp_path: Path) -> None:
+    wal = Wal(tmp_path / "log", files=HostFiles(), segment_bytes=SEGMENT, preallocate_bytes=1024)
+    durably(wal, frames(1, 30))
+    wal.close()
+    (segment,) = segments(tmp_path)
+    os.truncate(segment, segment.stat().st_size - 10)
+    with pytest.raises(CorruptDiskError, match="wrong checksum"):
+        opened(tmp_path)

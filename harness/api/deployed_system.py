@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from harness.api.builtin_interfaces import UnknownReplication
+from harness.api.configuration import OmittedSetting
 from harness.api.server_failures import Absence
 from harness.api.system import System
 
@@ -37,6 +38,10 @@ class DeployedSystem(System, UnknownReplication):
     @abstractmethod
     async def caveats(self) -> Sequence[str]:
         """Return sentences about what was changed or left untested in the deployment, which is running."""
+
+    @abstractmethod
+    def omitted_settings(self) -> Sequence[OmittedSetting]:
+        """Return the user's settings without which the deployment is running."""
 
     @abstractmethod
     async def describe_wait(self) -> str:

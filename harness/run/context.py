@@ -29,10 +29,12 @@ from typing import Any, Protocol, TypeVar
 from msgspec.structs import replace
 
 from harness import features, files
+from harness.analysis import omitted_settings
 from harness.analysis.observers import LOG_LIMIT
 from harness.api import Cluster
 from harness.api.capabilities import RottingDisk, TracesFiles
 from harness.api.conditions import EVENTS
+from harness.api.configuration import OmittedSetting
 from harness.api.contract import Contract
 from harness.api.fault import Fault
 from harness.api.injection import UNRELIABLE_DISK, Effect
@@ -328,9 +330,11 @@ class RunContext:
         if error is not None:
             self.save_traceback(error)
 
-    def record_caveats(self, caveats: Iterable[str]) -> None:
-        """Record the warnings about the user's configuration, which limit the verdict."""
-        self.state.caveats = tuple(map(self.mask.text, caveats))
+    def record_caveats(self, caveats: Iterable[str], omitted: Sequence[OmittedSetting]) -> None:
+        """Record the warnings about the user's configuration, and the settings that Acked could not apply."""
+        self.state.omitted_settings = self.mask.record(tuple(omitted))
+        omissions = omitted_settings.caveats(self.scenario, omitted)
+        self.state.caveats = tuple(map(self.mask.text, (*caveats, *omissions)))
         for caveat in self.state.caveats:
             self.warn(caveat)
 

@@ -22,7 +22,6 @@ from collections.abc import Callable
 from functools import partial
 
 from harness import features, files, host, plugins
-from harness.analysis import omitted_settings
 from harness.api import System, runbook, wait_for_roles
 from harness.api.backend import Backend
 from harness.api.capabilities import PowerControl, ShowsShortWrites, TearsWrites
@@ -218,9 +217,8 @@ async def _record_server_details(run: RunContext) -> None:
             run.warn(f"the origin of the server on {node} is unknown: {str(error) or 'timed out'}")
     if run.scenario.config and isinstance(system, ServerConfiguration):
         deployment = system.deployment()
-        run.state.omitted_settings = run.mask.record(deployment.omitted)
-        omissions = omitted_settings.caveats(run.scenario, deployment.omitted)
-        run.record_caveats(filter(None, (run.scenario.config.outdated, *deployment.warnings, *omissions)))
+        warnings = filter(None, (run.scenario.config.outdated, *deployment.warnings))
+        run.record_caveats(warnings, deployment.omitted)
     if isinstance(system, Diagnostics) and plugins.implements(system, Diagnostics.settings):
         try:
             reported = await system.settings(node)

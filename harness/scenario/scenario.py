@@ -128,8 +128,8 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     config: Configuration | None = None
     """your server's own configuration file, or a list of them"""
     accept_omitted: tuple[str, ...] = ()
-    """the names of the settings in `config` that Acked may leave out or change without making the run
-    inconclusive"""
+    """the names of the settings in `config` or `compose` that Acked may leave out or change without making the
+    run inconclusive"""
     compose: Compose | None = None
     """your deployment, with the keys `files` and `url`; it replaces `system`, `mode`, `nodes` and `backend`"""
     settings: Mapping[str, Any] = {}

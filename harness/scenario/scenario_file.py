@@ -415,8 +415,10 @@ def _read_accepted(
     field = root["accept_omitted"]
     if not field.elements:
         return ()
+    if COMPOSE in root.keys:  # only a run can tell what a deployment lacks, and it warns of any other name
+        return tuple(filter(None, (validator.read(node, fields.text) for node in field.elements)))
     if config is None or not isinstance(system, ServerConfiguration):
-        validator.reject(field, "it has no effect unless you also set `config`")
+        validator.reject(field, "it has no effect unless you also set `config` or `compose`")
         return ()
     omitted = list(dict.fromkeys(setting.name for setting in system.deployment().omitted))
 

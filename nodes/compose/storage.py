@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness import files
+from harness.api.configuration import OmittedSetting
 from harness.errors import UsageError
 from nodes.compose.project import Document, describe_exclusion
 
@@ -31,6 +32,9 @@ _DATA_MARKERS = (
     *("member/wal", "raft/raft.db", "version-2/currentEpoch"),  # etcd, Consul and ZooKeeper
 )
 """A directory that contains one of these paths is the data directory of a server."""
+
+_STORED_SETTINGS = ("postgresql.conf", "postgresql.auto.conf", "patroni.dynamic.json", "mysqld-auto.cnf")
+"""The files of a data directory from which a server reads settings."""
 
 _DATA_FILE = re.compile(
     r".*\.(rdb|aof)|appendonlydir|[0-9A-F]{24}(\..*)?|[0-9A-F]{8}\.history|.*bin(log)?\.(\d{6}|index)"
@@ -43,6 +47,8 @@ class Storage(NamedTuple):
 
     caveats: list[str]
     """Sentences about the host's files that the containers do not see."""
+    omitted: list[OmittedSetting]
+    """The configuration files that were left out together with a data directory."""
     temporary: list[Path]
     """The directories that stand for anonymous or tmpfs volumes, which `docker compose down` discards."""
     survives: dict[str, dict[Path, bool]]
@@ -122,7 +128,7 @@ def relocate(
     3. It creates `place`, as a copy for a bind mount and as an empty directory for a volume.
     4. It points each mount of the group at `place`, either as a volume or as a bind mount.
     """
-    storage = Storage([], [], defaultdict(dict), {})
+    storage = Storage([], [], [], defaultdict(dict), {})
     # `project.rewrite` has removed the declarations of all volumes except the tmpfs volumes.
     in_memory = set(document.setdefault("volumes", {}))
     for name, definition in document["services"].items():
@@ -142,12 +148,10 @@ def relocate(
             source = _host_path(first["source"])
             views = [_view(user, document["services"][user], mount) for user, mount in users]
             with _suggest_exclusion(config, [user for user, _ in users]):
-                has_omitted_data = _copy(source, place, f"the service {service}", views)
-            if has_omitted_data:
-                storage.caveats.append(
-                    f"{service} gets {source} without the database in it, so settings that are stored in that "
-                    "database are not tested."
-                )
+                data = _copy(source, place, f"the service {service}", views)
+            if data:
+                storage.caveats.append(f"{service} gets {source} without the database in it.")
+            storage.omitted.extend(_stored_settings(data, service))
         else:
             place.mkdir()
             if not lasting:
@@ -231,14 +235,20 @@ def _view(name: str, service: Document, mount: Document) -> _View:
     return _View(name, target, [path.relative_to(target) for path in inner])
 
 
-def _copy(source: Path, target: Path, user: str, views: Sequence[_View] = ()) -> bool:
-    """Copy a file or a directory with its owners and permissions, and return whether data was left out.
+def _stored_settings(data: Sequence[Path], service: str) -> Iterator[OmittedSetting]:
+    for file in (path / name for path in data for name in _STORED_SETTINGS):
+        if file.is_file():
+            yield OmittedSetting(file.name, f"{file} is in a data directory, so {service} ran without it.")
+
+
+def _copy(source: Path, target: Path, user: str, views: Sequence[_View] = ()) -> list[Path]:
+    """Copy a file or a directory with its owners and permissions, and return the paths of the data left out.
 
     A directory that all `views` hide is copied without its contents.
     """
     if not source.exists():
         target.mkdir()
-        return False
+        return []
     if not (source.is_file() or source.is_dir()):
         raise UsageError(f"{source}: Acked refuses to mount a socket or a device for {user}.")
     source = source.resolve()
@@ -265,7 +275,7 @@ def _copy(source: Path, target: Path, user: str, views: Sequence[_View] = ()) ->
             os.lchown(copy, status.st_uid, status.st_gid)
     except OSError as error:
         raise UsageError(f"{source} cannot be copied for {user}: {error}") from error
-    return bool(omitted)
+    return omitted
 
 
 def _describe_excess(source: Path, largest: Path, user: str, views: Sequence[_View]) -> str:

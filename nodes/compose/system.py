@@ -31,6 +31,7 @@ from msgspec.structs import replace
 
 from harness import api
 from harness.api.compose import Compose
+from harness.api.configuration import OmittedSetting
 from harness.api.contract import Guarantee
 from harness.api.deployed_system import DeployedSystem, RecoveryWait
 from harness.api.fault_scenario import (
@@ -291,6 +292,9 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
         options, lines = await self.deployment.discover(self.config.ready_s)
         await self._prepare_operator()
         return {"compose": options}, lines
+
+    def omitted_settings(self) -> Sequence[OmittedSetting]:
+        return self._cluster.storage.omitted
 
     async def caveats(self) -> Sequence[str]:
         caveats = [*self._cluster.caveats, *await self.deployment.describe_untested()]

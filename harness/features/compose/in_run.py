@@ -34,7 +34,7 @@ class DeploymentRun(RunPart):
 
     async def before_clients(self) -> None:
         """Record what was changed or left untested in the deployment."""
-        self.run.record_caveats(await self._system.caveats())
+        self.run.record_caveats(await self._system.caveats(), self._system.omitted_settings())
 
     async def check_wait(self) -> None:
         """Give up if the plan destroys the primary, and all replicas have deleted their own data meanwhile.

@@ -181,6 +181,15 @@ def test_bind_mounts_are_copied_without_data_and_without_following_links(tmp_pat
     ]
 
 
+def test_the_configuration_in_a_data_directory_is_an_omitted_setting(tmp_path):
+    home = tmp_path / "home"
+    for name in ("pg/PG_VERSION", "pg/postgresql.conf", "conf/postgresql.auto.conf", "conf/dump.rdb"):
+        (home / name).parent.mkdir(parents=True, exist_ok=True)
+        (home / name).write_text(name)
+    relocated, _ = relocate(tmp_path, a=[bind(home / "pg", "/pg"), bind(home / "conf", "/conf")])
+    assert [setting.name for setting in relocated.omitted] == ["postgresql.conf"]
+
+
 def test_a_volume_that_is_backed_by_a_directory_is_copied_like_a_bind_mount(tmp_path):
     (tmp_path / "conf").mkdir()
     (tmp_path / "conf/db.conf").write_text("fsync on")

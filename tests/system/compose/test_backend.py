@@ -344,3 +344,13 @@ def test_a_replica_that_takes_a_minute_to_clone_is_a_node():
     output = verify("compose.yaml", "postgresql://postgres@db/postgres", "--scenario=switchover", code=64)
     assert "PostgreSQL nodes: copy, db (primary)" in output
     assert "switchover cannot run" in output
+
+
+def test_a_configuration_in_a_bound_data_directory_must_be_accepted():
+    Path("old").mkdir()
+    for name in ("PG_VERSION", "postgresql.conf"):
+        Path("old", name).touch()
+    write_compose(db=redis(volumes=["./old:/old"]))
+    scenario = write_scenario("kill", {"kill": {}})
+    assert "accept_omitted=[postgresql.conf]" in run_scenarios(scenario, code=2)
+    run_scenarios(scenario, "--set", "accept_omitted=[postgresql.conf]", code=0)

@@ -235,6 +235,32 @@ class CopyModel:
         later = [each for each in self.run.events if each.node == node and each.at_ns > self.by_ns]
         return not later or isinstance(later[0], Started)
 
+    def restarted_without(self, node):
+        """Whether the node's next start lacks the entry, although nothing was allowed to remove it."""
+        starts = [each for each in self.run.events if isinstance(each, Started) and each.node == node]
+        start = next((each for each in starts if each.at_ns > self.by_ns), None)
+        if start is None or self.entry <= (start.log_epoch, start.log_offset):
+            return False
+        error_ns = self.run.clock_error_ns
+        in_memory = self.run.contract.copies.replica_storage is Medium.MEMORY and node != self.write.node
+        destroying = ("disk-loss", "lying-flush", *(["power-cut"] if in_memory else []))
+        running_ns = max((each.at_ns for each in starts if each.at_ns < start.at_ns), default=-1)
+        kills_ns = []
+        for fault in self.run.injections:
+            if node not in fault.targets or fault.from_ns > start.at_ns + error_ns:
+                continue
+            ended_ns = fault.until_ns if fault.fault == "lying-flush" else fault.injected_ns
+            if fault.fault in destroying and (ended_ns is None or self.write.call_ns <= ended_ns):
+                return False
+            if fault.fault in ("kill", "power-cut", "disk-loss") and fault.injection_proven:
+                kills_ns.append(fault.injected_ns)
+        down_ns = max((at_ns for at_ns in kills_ns if running_ns < at_ns < start.at_ns), default=start.at_ns)
+        return not any(
+            isinstance(each, Elected) and each.at_ns <= down_ns + error_ns
+            and (each.epoch > self.entry[0] or each.at_ns > self.write.return_ns)
+            for each in self.run.events
+        )  # fmt: skip
+
     def primary(self):
         named = {each.epoch: each.node for each in self.run.events if isinstance(each, Elected)}
         return self.write.node or named.get(self.entry[0])
@@ -261,6 +287,7 @@ class CopyModel:
         disk = {node for node in NODES if self.reported(node, Medium.DISK) or self.deceived(node)}
         memory = {node for node in NODES if self.reported(node, Medium.MEMORY)} | disk
         unknown = {n for n in NODES if n not in disk and self.silent(n) and not self.down(n)}
+        unknown = {node for node in unknown if not self.restarted_without(node)}
         if self.primary() and self.enough(self.primary(), disk, memory):
             return "enough"
         primaries = [self.primary()] if self.primary() else NODES

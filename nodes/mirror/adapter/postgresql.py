@@ -5,7 +5,7 @@ import secrets
 
 import psycopg
 
-from harness.api import Inspection, Machine, NodeError
+from harness.api import Inspection, Machine, NodeError, UnsupportedCheck
 from harness.api.servers import output_of
 from nodes.systems.postgresql.client import CREATE_TABLE, TABLE, PostgresClient
 from nodes.systems.postgresql.node import VERSION, address_of, initdb, packaged_program, prepare_cluster
@@ -72,7 +72,10 @@ class Postgres:
             await admin.close()
 
     async def inspect(self, machine: Machine, directory: str) -> Inspection:
-        argv = (f"{self._programs[machine.name]}/pg_amcheck", "--heapallindexed", self._address(machine))
+        program = f"{self._programs[machine.name]}/pg_amcheck"
+        if not await machine.exists(program):  # it is new in version 14
+            raise UnsupportedCheck("this build has no pg_amcheck")
+        argv = (program, "--heapallindexed", self._address(machine))
         result = await machine.run(argv, timeout_s=COMMAND_S, env={"PGPASSWORD": self._password})
         lines = (result.stdout + result.stderr).decode(errors="replace").splitlines()
         if result.returncode not in (0, _DAMAGED) or any(map(_INTERRUPTED.search, lines)):

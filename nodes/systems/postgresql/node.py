@@ -6,7 +6,16 @@ from collections.abc import Iterable
 import psycopg
 from psycopg import sql
 
-from harness.api import Inspection, Machine, MissingError, NodeError, NodeStatus, OperationFailed, Role
+from harness.api import (
+    Inspection,
+    Machine,
+    MissingError,
+    NodeError,
+    NodeStatus,
+    OperationFailed,
+    Role,
+    UnsupportedCheck,
+)
 from harness.api.servers import WAIT_S
 from nodes.systems.postgresql.client import CREATE_TABLE, TABLE, PostgresClient
 from nodes.systems.postgresql.settings import PostgresSettings
@@ -140,6 +149,8 @@ class PostgresNode:
         except NodeError as error:
             if _is_damage(error.__cause__):
                 damage.append(str(error.__cause__).partition("\n")[0])
+            elif isinstance(error.__cause__, psycopg.errors.UndefinedFunction):
+                raise UnsupportedCheck("this build lacks the extension amcheck") from error
             elif not damage:
                 raise
         return Inspection(by="amcheck", damage=tuple(damage))

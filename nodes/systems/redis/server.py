@@ -8,7 +8,16 @@ from collections.abc import Mapping, Sequence
 from itertools import starmap
 from typing import Any
 
-from harness.api import Inspection, Machine, MissingError, NamedProcesses, NodeError, Process, ReplicaGroup
+from harness.api import (
+    Inspection,
+    Machine,
+    MissingError,
+    NamedProcesses,
+    NodeError,
+    Process,
+    ReplicaGroup,
+    UnsupportedCheck,
+)
 from harness.api.servers import WAIT_S, output_of, until, write_file
 from nodes.systems.configuration import Parameters
 from nodes.systems.redis.client import ask, parse_info
@@ -135,7 +144,13 @@ class RedisServer:
     async def _check_file(self, path: str) -> Inspection:
         program = f"{self.program.removesuffix('server')}check-{path.rpartition('.')[2]}"
         tool = program.rpartition("/")[2]
-        result = await self.machine.run([program, path])
+        try:
+            result = await self.machine.run([program, path])
+        except NodeError as error:
+            lookup = await self.machine.run(["sh", "-c", 'command -v "$1"', "sh", program])
+            if lookup.returncode != 0:
+                raise UnsupportedCheck(f"this build has no {tool}") from error
+            raise
         output = (result.stdout + result.stderr).decode(errors="replace")
         lines = [" ".join(line.split()) for line in output.splitlines() if line.strip()]
         if result.returncode != 0:

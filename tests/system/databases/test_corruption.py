@@ -293,3 +293,22 @@ def test_a_checkpoint_that_flushes_no_tables_fails_as_corruption(tmp_path):
 def test_a_complete_checkpoint_leaves_no_corruption(tmp_path):
     summary = run_checkpoint_then_cut(tmp_path, library="", code=0)
     assert "amcheck found no damage on n1, n2, n3" in [check["summary"] for check in summary["checks"]]
+
+
+WITHOUT_AMCHECK = """
+from nodes.systems.postgresql.system import PostgresSystem
+
+class WithoutAmcheck(PostgresSystem):
+    async def form(self):
+        await super().form()
+        await self._servers["n1"].admin.execute("DROP EXTENSION amcheck")
+"""
+
+
+@pytest.mark.needs("PostgreSQL")
+def test_a_build_without_the_checking_tool_passes_with_a_note(tmp_path):
+    (tmp_path / "adapter.py").write_text(WITHOUT_AMCHECK)
+    scenario = "{name: s, system: './adapter.py:WithoutAmcheck', mode: async, nodes: 1, time_limit_s: 1}"
+    (tmp_path / "s.yaml").write_text(scenario)
+    done = acked("run", "s.yaml", cwd=tmp_path, separate=True, code=0)
+    assert "not tested for corruption: this build lacks the extension amcheck" in " ".join(done.text.split())

@@ -68,7 +68,7 @@ def installed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         (["verify", "--backend", "sim"], "acked: --backend sim: no backend is called 'sim' (installed"),
         (["verify", "--time-limit", "5s"], "'5s' is not a valid number"),
         (["verify", "primary-isolated"], "Use --scenario primary-isolated."),
-        (["run", "a.yaml", "--mode", "sync"], "Use --set mode=VALUE."),
+        (["run", "a.yaml", "--nodes", "5"], "Use --set nodes=VALUE."),
         (["run", "s.yaml/x"], "Not a directory"),
         (["check", "x" * 300], "File name too long"),
         (["list", "faults", "kil"], "no fault is called 'kil'; did you mean 'kill'?"),

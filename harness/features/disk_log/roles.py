@@ -39,12 +39,15 @@ def find_other_primary(
 
 def _recorded_primaries(original: RecordedRun, replay: RecordedRun, at_ns: int) -> set[str]:
     """Return the node that had acknowledged the latest write, and a successor that had acknowledged none yet."""
-    sampled = [
-        sample.node for sample in original.statuses if sample.role is Role.PRIMARY and sample.at_ns <= at_ns
-    ]
-    primaries = set(sampled[-1:]).union(*_promoted(original, at_ns)[-1:])
-    if replay.state.first_primary:
-        primaries.add(replay.state.first_primary)
+    primaries = set[str]().union(*_promoted(original, at_ns)[-1:])
+    acknowledger = replay.state.first_primary
+    if acknowledger:
+        primaries.add(acknowledger)
+    # With manual failover, only a promotion makes a successor. The latest sample may still show its predecessor.
+    if not acknowledger or original.contract.failover.kind is not Failover.MANUAL:
+        claims = (sample for sample in original.statuses if sample.role is Role.PRIMARY)
+        sampled = [sample.node for sample in claims if sample.at_ns <= at_ns]
+        primaries.update(sampled[-1:])
     return primaries
 
 

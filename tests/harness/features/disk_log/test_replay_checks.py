@@ -339,3 +339,10 @@ def test_a_disk_log_that_ends_before_the_run_is_inconclusive() -> None:
     full = replace(log, until_ns=ms(500))
     assert [finding.label for finding in check(original(), full, [1]).findings] == ["log-full"]
     assert check(original(), full, []).verdict is Verdict.FAILED
+
+
+def test_a_sample_of_the_previous_primary_does_not_explain_its_role_in_a_replay() -> None:
+    run = original(Mode.SEMI_SYNC, failover=Failover.MANUAL)
+    run = replace(run, statuses=(StatusSample(at_ns=ms(10), node="n3", role=Role.PRIMARY),))
+    result = check(run, LATE, [], primary="n3")
+    assert [finding.label for finding in result.findings] == ["other-roles"]

@@ -251,7 +251,10 @@ def search(entry, **seeds):
 def test_a_generated_seed_that_failed_runs_again_beside_a_new_seed_with_new_faults():
     search({"generated": "pause", "systems": {"settings": {"bug": "log-never-flushed"}}}, fixed=[], new=1)
     first, second = (nightly("--name", name, code=1) for name in "12")
-    (failed,), (repeated, new) = (batch_directory.read(Path("nightly", name)).runs for name in "12")
+    (failed,) = batch_directory.read(Path("nightly/1")).runs
+    # The journal has the runs in the order in which they ended.
+    second_runs = batch_directory.read(Path("nightly/2")).runs
+    repeated, new = sorted(second_runs, key=lambda run: run.summary.seed != failed.summary.seed)
     assert failed.summary.seed == repeated.summary.seed != new.summary.seed
     saved = [
         scenario_file.load(Path("nightly", nightly_run, "test_cases", f"{each.summary.name}.yaml"))

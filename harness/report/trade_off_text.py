@@ -10,6 +10,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
+lazy import networkx as nx
 
 from harness.record.batch_result import BatchResult, MeasuredValue, TestCaseResult, TestCaseState, TradeOff
 from harness.report import document, latency_text, overview, summary_text
@@ -161,17 +162,13 @@ def _legend(trade_offs: Sequence[TradeOff], latencies: Sequence[Measure]) -> Ite
 
 
 def _alike_in_short(measure: Measure, trade_offs: Sequence[TradeOff]) -> str:
-    """Name the groups of modes that a column cannot tell apart, or return "". Groups that overlap are joined."""
+    """Name the largest groups in which a column cannot tell any two modes apart, or return ""."""
     modes = [trade_off.mode for trade_off in trade_offs]
-    groups: list[set[str]] = []
-    for trade_off in trade_offs:
-        value = measure.value_of(trade_off)
-        if value and value.alike:
-            group = {trade_off.mode, *value.alike}
-            overlapping = [other for other in groups if other & group]
-            groups = [other for other in groups if other not in overlapping]
-            groups.append(group.union(*overlapping))
-    return ", ".join(_name_group(sorted(group, key=modes.index), modes) for group in groups)
+    values = {trade_off.mode: measure.value_of(trade_off) for trade_off in trade_offs}
+    pairs = [(mode, other) for mode, value in values.items() if value for other in value.alike]
+    groups = [sorted(group, key=modes.index) for group in nx.find_cliques(nx.Graph(pairs))]
+    groups.sort(key=lambda group: [modes.index(mode) for mode in group])
+    return ", ".join(_name_group(group, modes) for group in groups)
 
 
 def _name_group(group: Sequence[str], modes: Sequence[str], separator: str = " = ") -> str:

@@ -172,6 +172,20 @@ def test_the_table_says_which_latencies_cannot_be_told_apart(result, capsys):
     assert "≈ semi_sync, semi_sync_memory" in batch_report.render(result, None, ())
 
 
+def test_two_modes_are_not_alike_because_both_resemble_a_third(result, capsys):
+    alike = {
+        "semi_sync_memory": ("semi_sync",),
+        "semi_sync": ("semi_sync_memory", "sync"),
+        "sync": ("semi_sync",),
+    }
+    chain = tuple(
+        replace(trade_off, latency=replace(trade_off.latency, alike=alike.get(trade_off.mode, ())))
+        for trade_off in result.comparison.trade_offs
+    )
+    text = shown(replace(result, comparison=replace(result.comparison, trade_offs=chain)), capsys)
+    assert "Cannot be told apart: semi_sync = semi_sync_memory, semi_sync = sync (healthy)" in text
+
+
 def with_periods(result, name, **changes):
     """Return a test case of the result, with changes to each period of its run."""
     (test_case,) = (case for case in result.test_cases if case.name == name)

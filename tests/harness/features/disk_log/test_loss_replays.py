@@ -7,9 +7,10 @@ from harness.api.checker import Failover, Guarantee, Mode
 from harness.api.contract import contract_for
 from harness.api.copies import ReplayOutcome
 from harness.api.machine import UnexpectedExit
+from harness.api.progress import StatusSample
 from harness.api.server_failures import Absence, AbsenceKind
 from harness.api.steps import Inject
-from harness.api.system import Repair
+from harness.api.system import Repair, Role
 from harness.features.disk_log import losses
 from harness.features.disk_log.record import DiskLog, Replay
 from harness.scenario import assembly
@@ -111,3 +112,14 @@ def test_rebuilding_a_server_that_cannot_start_does_not_hide_that(exits_ms, expe
     exits = tuple(UnexpectedExit(node="n1", process="server", at_ns=ms(at), status=1) for at in exits_ms)
     repairs = (Repair(node="n1", at_ns=ms(500), what="rebuilt it"),)
     assert outcome(run, planned(run, {}), None, [], unexpected_exits=exits, repairs=repairs) is expected
+
+
+def test_a_rebuilt_server_that_had_served_could_start_from_its_disk():
+    run = replaced_primary(Mode.ASYNC)
+    exits = tuple(UnexpectedExit(node="n1", process="server", at_ns=ms(at), status=1) for at in (300, 400))
+    repairs = (Repair(node="n1", at_ns=ms(500), what="rebuilt it"),)
+    statuses = (StatusSample(at_ns=ms(350), node="n1", role=Role.PRIMARY),)
+    result = outcome(
+        run, planned(run, {}), None, [], unexpected_exits=exits, repairs=repairs, statuses=statuses
+    )
+    assert result is ReplayOutcome.INCONCLUSIVE

@@ -5,7 +5,7 @@ first kind may be retried, outweighed by another seed, or deleted as uneventful.
 
 - A checker has marked each inconclusive finding as `Uncertainty.UNTESTED`, as when a fault had no effect.
 - An error occurred before the clients started, and no server exited.
-- Something timed out, and a measured shortage on the host explains that.
+- Something timed out, and a measured shortage on the host explains that, but no known issue does.
 
 Everything else is a *problem*, with a key that starts with "inconclusive/" or "error/". No violation has such a
 key, so accepting a problem as a known finding never accepts a violation.
@@ -113,7 +113,7 @@ def with_starvation(run: RunSummary, directory: Path) -> RunSummary:
 def _is_problem(cause: RootCause, run: RunSummary) -> bool:
     if cause.verdict in (Verdict.PASSED, Verdict.FAILED) or _is_host_shortage(cause):
         return False
-    if cause.lost_write is not None or cause.uncertainty is Uncertainty.UNEXPLAINED:
+    if cause.lost_write is not None or cause.resembles or cause.uncertainty is Uncertainty.UNEXPLAINED:
         return True
     return cause.uncertainty is not Uncertainty.UNTESTED and not had_shortage(run)
 

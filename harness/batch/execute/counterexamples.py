@@ -106,7 +106,7 @@ class ShrinkQueue:
     """The findings that await shrinking. The argument `shrunk` lists the (system, key) pairs to skip.
 
     With `only_rounds`, the only finding to be queued is the most severe one of each run with several rounds,
-    among those that the user has not accepted.
+    among those that the user has not accepted and that no known issue explains.
     """
 
     def __init__(
@@ -128,8 +128,11 @@ class ShrinkQueue:
     def add(self, planned: PlannedRun, entry: JournalEntry) -> None:
         """Save the run's scenario for each new finding, and queue that finding."""
         subject = planned.subject or planned.scenario.system
-        causes = failed_causes(entry.summary)
-        unaccepted = [cause for cause in causes if not known_finding_for(entry, cause.key, self._known)]
+        unexplained = [
+            cause
+            for cause in failed_causes(entry.summary)
+            if not (entry.summary.resemblance(cause.key) or known_finding_for(entry, cause.key, self._known))
+        ]
         for cause in self.new_causes(planned, entry):
             self._seen.add((subject, cause.key))
             request = ShrinkRequest(
@@ -143,7 +146,7 @@ class ShrinkQueue:
             )
             request.save(request.scenario)
             has_several_rounds = request.last_round and len(rounds_in(planned.scenario.steps)) > 1
-            if not self._only_rounds or (has_several_rounds and cause in unaccepted[:1]):
+            if not self._only_rounds or (has_several_rounds and cause in unexplained[:1]):
                 self.requests.append(request)
 
 

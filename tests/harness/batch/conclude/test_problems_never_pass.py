@@ -16,6 +16,7 @@ import pytest
 from hypothesis import strategies as st
 from msgspec.structs import asdict, replace
 
+from harness.analysis import problems
 from harness.api.contract import Mode
 from harness.batch.conclude.conclusion import conclude
 from harness.batch.conclude.history import NightlyHistory
@@ -40,7 +41,7 @@ from harness.nightly import directories, history_page
 from harness.nightly.plan import NightlyPlan, PlannedTestCase
 from harness.nightly.schedule import NightlySuite
 from harness.record.batch_result import BatchResult
-from harness.record.result import RunResult
+from harness.record.result import Resemblance, RunResult
 from harness.record.summary import summarize
 from harness.report import batch_report
 from harness.run.interrupts import Interrupts
@@ -403,3 +404,11 @@ def test_the_pytest_plugin_never_discards_a_run_with_a_problem(ending: str) -> N
         ):
             assert acked._run_example(planned("x").scenario).verdict is Verdict.FAILED
     assert bool(acked.discarded) is (ending in HARMLESS and ending != "failed setup")
+
+
+def test_a_starved_host_does_not_excuse_a_timeout_that_a_known_issue_explains():
+    run = replace(summarize(outcomes.result_for(ENDINGS["timeout"]), directory=None), starved="1 s late")
+    assert not problems.shows_problem(run)
+    issue = Resemblance(known_issue="21d", cause="a gap", fix="reboot", loses=False, evidence=None)
+    recognized = tuple(replace(cause, resembles=issue) for cause in run.causes)
+    assert problems.shows_problem(replace(run, causes=recognized))

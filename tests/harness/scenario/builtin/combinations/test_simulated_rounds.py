@@ -16,7 +16,7 @@ from harness.batch.record.known_findings import KnownFinding
 from harness.nightly.plan_file import load_plan
 from harness.randomness import Draws
 from harness.record.recording import Recording
-from harness.record.result import RootCause, RoundResult, RunResult
+from harness.record.result import Resemblance, RootCause, RoundResult, RunResult
 from harness.report import tables
 from harness.report.links import Links
 from harness.run import lifecycle
@@ -172,12 +172,14 @@ def test_a_round_is_tried_alone_and_then_with_its_predecessors(
     assert len(rounds_in(saved.steps)) == (reported or len(original))
 
 
-def test_an_accepted_finding_is_not_reduced_by_default(tmp_path: Path) -> None:
+def test_an_accepted_or_recognized_finding_is_not_reduced_by_default(tmp_path: Path) -> None:
     (planned,) = Verification(PLAN).runs
     accepted = RootCause(verdict=Verdict.FAILED, checker="durability", key="old", title="old", round=6)
     known = KnownFinding(finding="old", issue="1", reason="it is harmless")
     queue = ShrinkQueue(replace(batch(known=(known,)), directory=tmp_path), (), only_rounds=True)
-    causes = (accepted, replace(accepted, key="new"), replace(accepted, key="less-severe"))
+    issue = Resemblance(known_issue="21d", cause="a gap", fix="reboot", loses=True, evidence=None)
+    recognized = replace(accepted, key="recognized", resembles=issue)
+    causes = (accepted, recognized, replace(accepted, key="new"), replace(accepted, key="less-severe"))
     queue.add(planned, outcome(planned, verdict=Verdict.FAILED, causes=causes))
     assert [request.key for request in queue.requests] == ["new"]
 

@@ -2,13 +2,13 @@
 
 import asyncio
 
-from harness.api import System
+from harness.api import Effect, System
 from harness.api.capabilities import ShowsShortWrites, TearsWrites
 from harness.api.run_state import (
     PartialWrites,
     Postmortem,
 )
-from harness.api.runbook import POWER_CUT
+from harness.api.runbook import POWER_CUT, affected_nodes
 from harness.errors import PluginError
 from harness.run.context import RunContext
 from harness.run.monitors import hangs
@@ -52,8 +52,11 @@ class PostmortemPhase(Phase[Postmortem]):
         try:
             await run.with_grace(run.watchdog.require_ended())
             if state.recovery.has_failed:
+                # While it waits for its disk, a server can answer reads and still block a query for its status.
+                waiting = affected_nodes(run.injections.injections, (Effect.DISK_FAILED,))
+                responsive = set(state.reading.readable).difference(waiting)
                 await run.with_grace(
-                    hangs.check_status_timeouts(run.system, run.cluster, run.nodes, state.reading.readable)
+                    hangs.check_status_timeouts(run.system, run.cluster, run.nodes, responsive)
                 )
                 await run.with_grace(disconnect(run.system))  # re-raises errors of background tasks
         except PluginError:

@@ -6,16 +6,18 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from harness.api import NodeError, NodeStatus
+from harness.api import Effect, NodeError, NodeStatus
 from harness.record import run_state
 from harness.run.monitors import hangs
 from harness.run.read import final_reads
 from harness.run.recover import recovery
 from harness.run.workload import clients
+from harness.scenario.timed_faults import TimedFault
 from harness.verdict import Verdict
 from tests.support.fakes.run import FakeRun
-from tests.support.fakes.store import FakeClient, FakeSystem
+from tests.support.fakes.store import FakeClient, FakeSystem, KillFault
 
 pytestmark = pytest.mark.slow
 
@@ -84,3 +86,16 @@ def test_a_silence_counts_against_the_system_only_if_the_server_causes_it(
     assert state is not None
     assert (False in (state.recovery.recovered, state.recovery.settled)) is (evidence is None)
     assert evidence in str(error) if evidence else error is None
+
+
+def test_a_server_whose_disk_has_failed_may_answer_reads_but_not_its_status(fake: FakeRun) -> None:
+    fake.scenario = replace(
+        fake.scenario, faults=(TimedFault(fault="kill", target="n2", at_s=0.05, for_s=0.01),)
+    )
+    fake.faults = [KillFault()]
+    fake.faults[0].effects = (Effect.KILLED, Effect.DISK_FAILED)
+    fake.system = SilentReplica()
+    vars(fake.system).update(readable=True, until_killed=True)
+    result = fake.execute()
+    assert result.error is None
+    assert result.verdict is not Verdict.PASSED

@@ -111,7 +111,7 @@ zookeeper-continues-after-a-failed-flush:
 
 zookeeper-appends-behind-a-partial-record:
   systems: [zookeeper]
-  seen_in: ZooKeeper 3.8.0
+  seen_in: ZooKeeper 3.8.0 and 3.9.6
   settings: {forceSync: "yes"}
   events:
     - faults: [disk-full]
@@ -121,8 +121,8 @@ zookeeper-appends-behind-a-partial-record:
   loses: later writes
   corrupts: true
   cause: A full disk left a partial record in the log. ZooKeeper kept running, and acknowledged transactions that it could
-    not read again after its next start.
-  fix: No tested fix is known.
+    not read again after its next start (ZOOKEEPER-4882).
+  fix: If a server logs "Severe unrecoverable error", restart its process at once.
 
 sqlite-log-trusted-after-a-failed-flush:
   systems: [sqlite]
@@ -236,6 +236,64 @@ zookeeper-falls-back-to-an-old-snapshot:
   fix: No setting is known to prevent this. If a server logs "problem reading snap file", stop it and empty its data
     directory, so that it copies the data from the leader.
 
+zookeeper-loses-the-snapshot-of-its-leader:
+  systems: [zookeeper]
+  seen_in: ZooKeeper 3.8.0
+  settings: {forceSync: "yes"}
+  events:
+    - log: Getting a snapshot from leader
+    - faults: [power-cut]
+    - {log: '\[main\b.*Digests are not matching', quoted: true}
+  unless_between: CommitProcessor.*Digests are not matching  # its data was wrong before the power cut
+  loses: earlier writes
+  corrupts: true
+  cause: After a power cut, a server loaded a snapshot from before its last synchronization, and replayed a log that
+    differs from the leader's. It noticed the wrong digest, but served its data anyway.
+  fix: No setting is known to prevent this. If a server logs "Digests are not matching", stop it and empty its data
+    directory, so that it copies the data from the leader.
+
+22a-zookeeper-restart-during-sync:
+  systems: [zookeeper]
+  seen_in: ZooKeeper 3.8.0
+  fixed_in: [3.9.2]
+  settings: {forceSync: "yes"}
+  events:
+    - faults: [kill, stop, power-cut, partition, pause]
+    - log: Getting a diff from the leader
+    - log: Learner received NEWLEADER message
+    - {log: New election.* proposed zxid, quoted: true}
+    - log: LEADING - LEADER ELECTION TOOK
+  # The follower stood for election without the last transaction of the difference.
+  lines: 'from the leader (0x\w+) .* proposed zxid=(?!\1\b)'
+  unless_between: following - broadcast
+  loses: earlier writes
+  corrupts: true
+  cause: A follower stored the new epoch before the transactions that it lacked. Its synchronization was interrupted, and it
+    won the next election without them (ZOOKEEPER-4643 and 4785).
+
+zookeeper-snapshot-ahead-of-its-epoch:
+  systems: [zookeeper]
+  seen_in: ZooKeeper 3.8.0
+  events:
+    - log: Getting a snapshot from leader
+    - faults: [kill, power-cut]
+    - {log: 'The current epoch, \w+, is older than the last zxid', quoted: true}
+  outage: true
+  cause: A follower crashed after it had saved the leader's snapshot and before its new epoch was on the disk, so it refuses
+    to start (ZOOKEEPER-2354).
+  fix: No setting is known to prevent this. Empty the server's data directory, so that it copies the data from the leader.
+
+zookeeper-empty-log:
+  systems: [zookeeper]
+  seen_in: ZooKeeper 3.8.0
+  fixed_in: [3.9.3]
+  events:
+    - faults: [kill, power-cut, disk-full]
+    - log: Unable to load database on disk
+    - log: at \S+FileHeader\.deserialize
+  outage: true
+  cause: A crash or a full disk left a new log file without its header, so the server refuses to start (ZOOKEEPER-2332).
+
 22d-zookeeper-first-snapshot-unflushed:
   systems: [zookeeper]
   seen_in: ZooKeeper 3.8.0
@@ -258,6 +316,7 @@ zookeeper-falls-back-to-an-old-snapshot:
   # The successor sees the former leader as the owner of the lock, although that one never acquired it again.
   lines: 'Lock owner: (\S+); .*Lock owner: \1;'
   unless_between: acquir(ing|ed) session lock
+  outage: true  # the standbys are then on a later timeline than the primary
   loses: later writes
   cause: After a partition or a pause (08g), a former leader overwrote its successor's leader key in etcd, and became the
     primary again without the successor's commits.

@@ -375,6 +375,28 @@ def test_a_partial_record_explains_a_loss_only_if_the_server_kept_running(tmp_pa
     assert issue == ("zookeeper-appends-behind-a-partial-record" if matches else None)
 
 
+@pytest.mark.parametrize(
+    ("proposed", "between", "matches"),
+    [("0x180", (), True), ("0x1ca", (), False), ("0x180", ("n1 following - broadcast",), False)],
+)
+def test_an_interrupted_synchronization_explains_a_loss_only_if_its_follower_won_without_it(
+    tmp_path, proposed, between, matches
+):
+    synchronization = ("n1 Getting a diff from the leader 0x1ca", "n1 Learner received NEWLEADER message")
+    election = (f"n1 New election. My id = 1, proposed zxid={proposed}", "n1 LEADING - LEADER ELECTION TOOK")
+    events = ("n1 kill", *synchronization, *between, *election)
+    issue = recognize(tmp_path, events, LOSS, "zookeeper", {"forceSync": "yes"}, version="3.8.0")
+    assert issue == ("22a-zookeeper-restart-during-sync" if matches else None)
+
+
+@pytest.mark.parametrize(("earlier", "matches"), [("all is well", True), ("Digests are not matching", False)])
+def test_a_lost_snapshot_does_not_explain_a_digest_that_was_wrong_before_the_cut(tmp_path, earlier, matches):
+    before = ("n1 Getting a snapshot from leader", f"n1 [CommitProcessor:1] {earlier}")
+    events = (*before, CUT, "n1 [main] Digests are not matching")
+    issue = recognize(tmp_path, events, LOSS, "zookeeper", {"forceSync": "yes"})
+    assert issue == ("zookeeper-loses-the-snapshot-of-its-leader" if matches else None)
+
+
 LOWER_REVISION = "the revision after log entry 12 is 3, but n2 has 4, n3 has 4"
 
 

@@ -50,3 +50,12 @@ def test_postgresql_loses_commits_unless_an_option_removes_a_condition(
 ) -> None:
     programs = max(Path("/usr/lib/postgresql").glob("*/bin"))
     check("postgresql_loss.py", f"{programs} {option}", tmp_path, lost=lost, of=of)
+
+
+@pytest.mark.long
+@pytest.mark.needs("disk faults", "/usr/share/zookeeper/bin/zkServer.sh")
+@pytest.mark.parametrize("option", ["", "--no-error", "--restart"])
+def test_zookeeper_loses_writes_unless_an_option_removes_a_condition(option: str) -> None:
+    argv = [sys.executable, str(PROGRAMS / "zookeeper_loss.py"), *option.split()]
+    output = subprocess.check_output(argv, text=True)
+    assert output == f"Lost {0 if option else 50} of 70 acknowledged writes.\n"

@@ -1,8 +1,7 @@
 22a-zookeeper-restart-during-sync:
   setting: forceSync on
   fault: a lagging follower is killed while it synchronizes, and the leader is killed later
-  documented: A follower stores the new epoch before the transactions, so it can win an election without them
-    (ZOOKEEPER-4643 and 4785).
+  shows: 22a-zookeeper-restart-during-sync
   source: https://github.com/apache/zookeeper/pull/2028
   verdict: failed
   loses: true

@@ -27,21 +27,31 @@ Release = Annotated[str, Meta(pattern=f"^{_RELEASE.pattern}$")]
 
 
 class KnownIssue(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """An entry of `known_issues.yaml`; `CONTRIBUTING.md` explains the fields."""
+    """An entry of `known_issues.yaml`: the conditions of a scenario, and the result that it should have."""
 
     setting: str
     fault: str
     documented: str = ""
+    """The behavior that `source` documents."""
     shows: str = ""
+    """The entry of `signatures.yaml` that describes the bug. It can replace `documented`."""
     source: str
+    """The URL of the documentation or of the bug report."""
     verdict: Verdict
     loses: bool | None = None
+    """Whether writes must be lost."""
     checker: str | None = None
+    """The checker that must report the problem."""
     tries: Annotated[int, Meta(ge=1)] = 1
+    """The maximum number of seeds to try. The first reproduction ends the tries."""
     ci: bool = False
+    """Whether `--short` selects the issue."""
     new: bool = False
+    """Whether we know of no report of this behavior for this version."""
     open: str | None = None
+    """The reason why the issue cannot be reproduced reliably."""
     soak: bool = False
+    """Whether `--soak` selects the issue."""
 
 
 class SignatureEvent(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

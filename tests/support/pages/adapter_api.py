@@ -79,6 +79,7 @@ _ONLY_MEMBERS = {
 
 
 _INTERNAL_MEMBERS = {
+    "ClientProgram": "notify",
     "CopyRules": "degrades_by_itself requires_second_disk",
     "StorageRules": "tolerates_both untolerated describe",
     "NamedProcesses": "supervised skip_starts",
@@ -118,14 +119,16 @@ def _describe(thing: object) -> Iterator[str]:
         return
     members = _public_members(thing)
     described = {_name_of(member) for member, text in members if text}
-    if issubclass(thing, msgspec.Struct) and set(thing.__struct_fields__) - described:
-        yield from (f"Fields: {', '.join(f'`{name}`' for name in thing.__struct_fields__)}.", "")
     yield from (inspect.getdoc(thing), "")
-    if undescribed := [f"`{member}`" for member, text in members if not text]:
+    fields = thing.__struct_fields__ if issubclass(thing, msgspec.Struct) else ()
+    undescribed = [f"`{name}`" for name in fields if name not in described]
+    undescribed += [f"`{member}`" for member, text in members if not text]
+    if undescribed:
         yield f"- {', '.join(undescribed)}"
     for member, text in members:
-        # An adapter calls the abstract methods of a machine, and does not implement them.
-        if description := text.removeprefix(_REQUIRED) if thing is api.Machine else text:
+        # An adapter calls the methods of a machine, and does not implement them, so it needs only their summaries.
+        summary = text.removeprefix(_REQUIRED).partition("\n\n")[0]
+        if description := summary if thing is api.Machine else text:
             yield f"- `{member}`: {' '.join(description.split())}"
 
 

@@ -38,6 +38,19 @@ _IN_YAML = {
     "workload_options": "workload.OPTION",
 }
 
+_PARAGRAPHS = {
+    "acked fuzz": 1,
+    "acked init": 1,
+    "acked list": 2,
+    "failover-command": 1,
+    "flush-error": 2,
+    "flush-stall": 1,
+    "operate": 1,
+    "pause": 1,
+    "pin-clients": 1,
+}
+"""How many paragraphs the manual shows of these commands and faults. `--help` and `acked list` show all."""
+
 
 def current_pages() -> dict[Path, str]:
     """Return the text that each generated page should have."""
@@ -53,9 +66,8 @@ def current_pages() -> dict[Path, str]:
             "workloads": _plugins("workloads"),
         },
         "systems.md": {**_settings(), "methods": _methods()},
-        "../explanation/verdicts.md": {
+        "rules.md": {
             "losses": rule_tables.losses(),
-            "failovers": rule_tables.failovers(),
             "commands": rule_tables.commands(),
         },
     }
@@ -71,10 +83,8 @@ def current_pages() -> dict[Path, str]:
 
 
 def _recognized_issues() -> Iterator[str]:
-    yield "| Name | Cause | Releases |"
-    yield "| --- | --- | --- |"
     for name, issue in known_issues.signatures().items():
-        yield f"| `{name}` | {issue.cause} | {issue.releases} |"
+        yield f"- `{name}`: {issue.releases}"
 
 
 def _contexts(context: click.Context) -> Iterator[click.Context]:
@@ -107,7 +117,9 @@ def _commands() -> Iterator[str]:
         yield from (f"## {context.command_path}", "")
         if arguments:
             yield from (f"`{context.command_path} {' '.join(arguments)}`", "")
-        yield from (_escaped(inspect.cleandoc(context.command.help)), "")
+        paragraphs = inspect.cleandoc(context.command.help).split("\n\n")
+        for paragraph in paragraphs[: _PARAGRAPHS.get(context.command_path)]:
+            yield from (_escaped(paragraph), "")
         yield from _option_list([option for option in own if uses[option] == 1])
         whole = {heading: group for heading, group in groups.items() if set(group) <= set(own)}
         shared = [f"all [{heading.lower()}](#{heading.lower().replace(' ', '-')})" for heading in whole]
@@ -153,7 +165,8 @@ def _plugins(kind: str) -> Iterator[str]:
     yield from ("### Shared options", "", *_plugin_options(shared))
     for entry in entries:
         own = options[entry.name]
-        yield from (f"### {entry.name}", "", " ".join(entry.description), "")
+        description = entry.description[: _PARAGRAPHS.get(entry.name)]
+        yield from (f"### {entry.name}", "", " ".join(description), "")
         yield from _plugin_options([option for option in own if option not in shared])
         if names := [name.split()[0] for name, text in own if (name, text) in shared]:
             yield from (f"[Shared options](#shared-options): {', '.join(names)}.", "")

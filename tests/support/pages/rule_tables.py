@@ -1,34 +1,23 @@
-"""Lists the rules that classify losses, find failovers and give verdicts, for docs/explanation/verdicts.md."""
+"""Lists the rules that classify losses and give verdicts, for docs/reference/rules.md."""
 
 import inspect
 import re
 from collections.abc import Callable, Iterator
 from types import ModuleType
 
-from checkers.durability import black_box, by_node_events, classifier
+from checkers.durability import black_box, classifier
 from checkers.durability.classification import status_of
-from checkers.evidence.failovers import RULES
 from harness.batch.conclude import verdict
 
 
 def losses() -> Iterator[str]:
-    """Yield the definitions of the terms and one table for each of the classifier's tables."""
-    yield from ("### With node events", "", *_terms(by_node_events))
-    yield from _table("All modes", {**classifier.LOG_RULES, **classifier.ELECTION_RULES})
-    yield from _table("Then, in `async`", classifier.ASYNC_ELECTION_RULES)
-    yield from _table("Then, in other modes", classifier.REPLICATED_ELECTION_RULES)
+    """Yield the definitions of the terms and the classifier's tables for systems without node events."""
     yield from ("### Without node events", "", *_terms(black_box))
     yield from _table("In `async`", classifier.ASYNC_BLACK_BOX_RULES)
     yield from _table("In other modes", classifier.REPLICATED_BLACK_BOX_RULES)
     yield from _table("Without a primary", classifier.LEADERLESS_RULES)
     yield from ("### Revisions", "")
     yield from _table("Revision", classifier.REVISIONS)
-
-
-def failovers() -> Iterator[str]:
-    """Yield the table of the rules that find failovers."""
-    yield from ("| Rule | Condition |", "| --- | --- |")
-    yield from (f"| {_name(rule)} | {_condition(rule)} |" for rule in RULES)
 
 
 def commands() -> Iterator[str]:
@@ -40,11 +29,9 @@ def commands() -> Iterator[str]:
 
 
 def _terms(module: ModuleType) -> Iterator[str]:
-    """Yield the list in a module's docstring as a table."""
-    yield from ("| Terms |", "| --- |")
-    yield from (
-        f"| {' '.join(item.split())} |" for item in re.findall(r"^- (.*(?:\n  .*)*)", module.__doc__, re.M)
-    )
+    """Yield the list in a module's docstring with one line for each item."""
+    for item in re.findall(r"^- (.*(?:\n  .*)*)", module.__doc__, re.M):
+        yield f"- {' '.join(item.split())}"
     yield ""
 
 

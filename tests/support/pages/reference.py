@@ -83,8 +83,7 @@ def current_pages() -> dict[Path, str]:
 
 
 def _recognized_issues() -> Iterator[str]:
-    for name, issue in known_issues.signatures().items():
-        yield f"- `{name}`: {issue.releases}"
+    return (f"- `{name}`" for name in sorted(known_issues.signatures()))
 
 
 def _contexts(context: click.Context) -> Iterator[click.Context]:

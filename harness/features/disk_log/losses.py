@@ -82,7 +82,8 @@ def plan_replays(run: RecordedRun, log: DiskLog, can_restore: Callable[[int], bo
     searched = replace(run, disk_copies=DiskCopies(copies=log.copies, until_ns=log.until_ns))
     suspects = run.history.with_ids(plugins.import_builtin("find-short-writes")(searched))
     planner = Planner(replace(run, guarantee=None), log)
-    untested = sorted(suspects, key=acknowledged_ns)
+    # A replay repeats the writes that test the recovery, so it would seem to return them.
+    untested = sorted((write for write in suspects if write.call_ns < run.stopped_ns), key=acknowledged_ns)
     for _ in range(MOST_REPLAYS - 1):
         # A few instants are enough to choose from, even if a long run has lost every write.
         examples = untested[:: -(len(untested) // 50 + 1)]

@@ -63,6 +63,12 @@ def test_a_write_that_had_its_copies_is_not_replayed():
     assert not planned(replaced_primary(Mode.ASYNC), {"n1": 200.5}).loss_replays
 
 
+def test_a_write_that_has_tested_the_recovery_is_not_replayed():
+    run = replaced_primary(Mode.ASYNC)
+    assert planned(run, {}).loss_replays
+    assert not planned(replace(run, stopped_ns=ms(150)), {}).loss_replays
+
+
 def test_the_replay_precedes_the_fault_that_destroys_the_disk():
     run = replaced_primary(Mode.ASYNC, later=True)
     (wipe,) = run.injections

@@ -111,7 +111,8 @@ def table_row(system: str, result: BatchResult, batch: Batch) -> str:
         release = f"under SQLite {release}"
     causes = (cause for run in batch.runs for cause in findings_in(run))
     issues = sorted({f"`{cause.resembles.known_issue}`" for cause in causes if cause.resembles})
-    not_passed = {case.name for case in result.test_cases if case.state.verdict is not Verdict.PASSED}
+    ran = (case for case in result.test_cases if case.state.ran)
+    not_passed = {case.name for case in ran if case.state.verdict is not Verdict.PASSED}
     unexplained = not_passed.intersection(run.test_case.name for run in batch.runs if not _is_explained(run))
     text = ", ".join(issues) or "None"
     if unexplained:

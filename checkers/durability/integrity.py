@@ -6,7 +6,7 @@ one kind of `_WrongValue`, and `_diagnosis` explains all values of a kind togeth
 their sums, in `_impossible_counters`.
 
 `Integrity` reports corrupt files, even if every read was correct. The module `corruption` has its rules. A check
-of the files that did not finish makes it inconclusive.
+of the files that did not finish makes it inconclusive. It also reports the `invariants` of the user's own SQL.
 
 `facts.ledger` is a table with a row for each value written to a key, and the rows of one operation are adjacent. A
 row is `covered` if its key was read from the primary at the end of the run, and `present` if that read showed the
@@ -21,7 +21,7 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from checkers.durability import corruption
+from checkers.durability import corruption, invariants
 from checkers.evidence.anomalous_reads import AnomalousReads
 from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts
@@ -357,7 +357,10 @@ def _unfinished_check(whose: str, why: str) -> Finding:
 
 
 class Integrity(Checker):
-    """Checks that no server reports corruption, and that the system's own tool finds none on any node."""
+    """Checks that no server reports corruption, and that the system's own tool finds none on any node.
+
+    With your own SQL, it also checks that no invariant returns a row.
+    """
 
     name = "integrity"
 
@@ -367,6 +370,16 @@ class Integrity(Checker):
         return bool(has_check or corruption.all_evidence(run))
 
     def check(self, run: RecordedRun) -> CheckResult:
+        files = self._check_files(run)
+        if not run.workload.invariant_reads:
+            return files
+        parts = [part for part in (invariants.evaluate(run, self.name), files) if part.applies]
+        if not parts:
+            return files
+        findings = (finding for part in parts for finding in part.findings)
+        return result_of(self.name, "; ".join(part.summary for part in parts), findings)
+
+    def _check_files(self, run: RecordedRun) -> CheckResult:
         unfinished = list(starmap(_unfinished_check, sorted(run.state.unfinished_inspections.items())))
         if findings := corruption.evaluate(run):
             nodes = names({evidence.node for evidence in corruption.all_evidence(run)})

@@ -13,6 +13,7 @@ from harness.api.options import Options
 from harness.errors import UsageError
 from harness.history.history import Invocation, Operation, Outcome
 from harness.plugins import Plugin
+lazy from harness.api.system import System
 
 __all__ = ["COUNTER", "Element", "Invocation", "Operation", "Options", "Outcome", "Workload", "generator"]
 
@@ -56,9 +57,15 @@ class Workload(Plugin):
     checkers: tuple[str, ...] | None = None
     """The checkers to use, if the built-in checkers do not understand the workload's operations."""
 
+    invariant_reads: tuple[Invocation, ...] = ()
+    """The operations that Acked performs on every node after the final reads, for the checker `integrity`."""
+
     def __init__(self, options: Mapping[str, Any]) -> None:
         """Read the options from the scenario, or raise SettingError. By default there are no options."""
         Options.read(options)
+
+    async def prepare_system(self, system: System, timeout_s: float) -> None:
+        """Create what the workload needs before its first write. `timeout_s` is the limit for each request."""
 
     @abstractmethod
     def generator(self, nodes: tuple[str, ...], *, seed: int) -> Generator:

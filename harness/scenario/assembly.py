@@ -26,6 +26,7 @@ from harness.errors import SettingError, UsageError
 from harness.scenario import added_settings, plugin_checks, plugin_facts, secret_variables, system_file
 from harness.scenario.scenario import CheckerSpec, Scenario
 from harness.scenario.secret_references import resolve
+from harness.scenario.workloads.sql import SqlWorkload
 from harness.scenario.yaml_document import hint
 
 
@@ -108,6 +109,8 @@ def disk_mb(scenario: Scenario, system: System) -> int:
 
 def workload(scenario: Scenario, system: System | None = None) -> Workload:
     """Build the workload. If a system is given, check that its client supports the workload's operations."""
+    if plugins.is_yaml(scenario.workload):
+        return SqlWorkload(Path(scenario.workload), scenario.workload_options, system)
     built = plugins.make(Workload, scenario.workload, resolve(scenario.workload_options))
     if built.checkers is not None and not built.checkers:
         raise UsageError(

@@ -119,7 +119,8 @@ class Scenario(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """a stricter guarantee than the mode's. `no acknowledged write is lost` forbids losses that the mode permits.
     `no acknowledged or read write is lost` also protects every write that a read has returned"""
     workload: str = DEFAULT_WORKLOAD
-    """a workload's name, or a mapping with `name`, `clients`, `rate`, `quiet_s` and the workload's own options"""
+    """a workload's name, or `./mine.yaml` with your own SQL, or a mapping with `name`, `clients`, `rate`,
+    `quiet_s` and the workload's own options"""
     workload_options: Mapping[str, Any] = {}
     """the workload's own options"""
     clients: Annotated[int, Range(least=1, most=MOST_CLIENTS)] = 8

@@ -503,11 +503,15 @@ def _settings_of(config: Configuration) -> dict[str, list[object]]:
 
 
 def _read_workload(node: YamlNode, validator: Validator) -> dict[str, Any]:
+    def read_name(named: YamlNode) -> str:
+        name = fields.text(named)
+        return validator.plugin_name(name, named) if plugins.is_yaml(name) else name
+
     if isinstance(node.value, str):
-        return {"workload": validator.read(node, fields.text)}
+        return {"workload": validator.read(node, read_name)}
     if not isinstance(node.value, dict):
         validator.reject(node, f"{node} is neither a name nor a mapping")
-    values = validator.read_all(node, _WORKLOAD)
+    values = validator.read_all(node, {**_WORKLOAD, "name": read_name})
     if "name" in values:
         values["workload"] = values.pop("name")
     options = {key: node[key].plain() for key in node.keys if key not in _WORKLOAD}

@@ -14,10 +14,11 @@ import re
 import time
 from collections.abc import AsyncIterator, Collection, Sequence
 from pathlib import Path
+from typing import cast
 
 from msgspec.structs import replace
 
-from harness.api import NodeError, OperationFailed, UsageError, together
+from harness.api import NodeError, OperationFailed, Reply, UsageError, together
 from harness.api.compose import Compose
 from harness.api.machine import CLIENTS
 from harness.api.servers import ANSWER_S
@@ -35,6 +36,8 @@ from nodes.compose.protocols import (
     Url,
 )
 from nodes.compose.server_process import ServerProcess
+from nodes.systems.sql.connections import SqlClient
+from nodes.systems.sql.user_sql import SqlProgram
 
 CONNECT_S = 1.0
 """How long a client waits for one of several hosts before it tries the next."""
@@ -97,6 +100,8 @@ class Deployment:
         self._named_nodes = [container.name for name in options.nodes for container in cluster.resolve(name)]
         self.ports: dict[str, int] = {}
         """The server's port on each node that has been found."""
+        self.program: SqlProgram | None = None
+        """The user's own SQL, if that is the workload."""
         self._managed = set[str]()
         """The containers in which a failover manager has been seen."""
         self._problems: dict[str, str] = {}
@@ -358,6 +363,13 @@ class Deployment:
         if node not in self.ports:
             raise NodeError(f"{node} has not started")
         return self.url.database.connect(self.url, self._cluster.containers[node].address, self.ports[node])
+
+    async def peek(self, node: str, keys: Sequence[str]) -> Reply:
+        """Read the workload's keys directly from a node. Raises one of ERRORS."""
+        async with closing(self.connect_directly(node)) as connection:
+            if self.program:
+                return await self.program.peek(cast(SqlClient, connection))
+            return await connection.peek(keys)
 
     async def servers(self, name: str) -> list[int]:
         """Return the pids of the database server in a container, or all pids of a node with an unknown server."""

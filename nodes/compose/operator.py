@@ -150,6 +150,7 @@ class _Server(abc.ABC):
 
     def __init__(self, deployment: Deployment, node: str, keys: Collection[str]) -> None:
         self._connect = partial(deployment.connect_directly, node)
+        self._peek = partial(deployment.peek, node)
         self._node = node
         self._keys = keys
         self.admin = AdminPool(node, lambda: cast(SqlClient, self._connect()), Exception)
@@ -172,8 +173,8 @@ class _Server(abc.ABC):
 
     async def position(self) -> int:
         """Return the number of writes that the replica has. Unlike an offset, this is valid after a restart."""
-        async with asking(self._node, *ERRORS), closing(self._connect()) as connection:
-            return sum(map(len, (await connection.peek(list(self._keys))).value))
+        async with asking(self._node, *ERRORS):
+            return sum(map(len, (await self._peek(list(self._keys))).value))
 
 
 class _Postgres(_Server):

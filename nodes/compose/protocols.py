@@ -21,6 +21,7 @@ from harness.api import NodeError, OperationFailed, Reply, UsageError
 from nodes.systems.mysql import client as mysql
 from nodes.systems.postgresql import client as postgresql
 from nodes.systems.redis.client import ErrorReply, RedisClient, RedisConnection, parse_info
+from nodes.systems.sql.statements import Dialect
 
 ERRORS = (psycopg.Error, aiomysql.Error, ErrorReply, OperationFailed, NodeError, OSError)
 """The exceptions that a connection raises if a server is down, slow or not ready."""
@@ -104,6 +105,8 @@ class Database(NamedTuple):
     read_parameters: Callable[[Url], dict[str, Any]]
     reconnect_s: float
     """How long a replica with default settings may need to notice a dead connection and to open another."""
+    dialect: Dialect | None = None
+    """If set, the connections are also an `SqlClient`, whose `commit` replies with the server's identity."""
 
 
 class Url:
@@ -288,6 +291,11 @@ class _PostgresConnection(postgresql.PostgresClient):
         statement = f"{postgresql.APPEND.format(table=self._table)} RETURNING {self._IDENTITY} AS identity"
         return Reply(node=(await self.execute(statement, key, element))[0]["identity"])
 
+    async def commit(self) -> Reply:
+        (row,) = await self.execute(f"SELECT {self._IDENTITY} AS identity")
+        await super().commit()
+        return Reply(node=row["identity"])
+
 
 class _MySQLConnection(mysql.GaleraClient):
     """The server may be a member of a Galera cluster, so this uses Galera's stricter rules for failed commits."""
@@ -347,6 +355,11 @@ class _MySQLConnection(mysql.GaleraClient):
         )
         return Reply(node=str(self._insert_id))
 
+    async def commit(self) -> Reply:
+        (row,) = await self.execute(f"SELECT CONCAT({self._IDENTITY}) AS identity")
+        await super().commit()
+        return Reply(node=row["identity"])
+
 
 class _RedisConnection(RedisClient):
     def __init__(self, url: Url, address: str, port: int) -> None:
@@ -389,9 +402,23 @@ class _RedisConnection(RedisClient):
 
 
 POSTGRESQL = Database(
-    "PostgreSQL", 5432, ("postgres", "postmaster"), _PostgresConnection, _postgresql_arguments, 70.0
+    "PostgreSQL",
+    5432,
+    ("postgres", "postmaster"),
+    _PostgresConnection,
+    _postgresql_arguments,
+    70.0,
+    postgresql.POSTGRESQL_SYNTAX,
 )
-MYSQL = Database("MySQL/MariaDB", 3306, ("mysqld", "mariadbd"), _MySQLConnection, _mysql_arguments, 130.0)
+MYSQL = Database(
+    "MySQL/MariaDB",
+    3306,
+    ("mysqld", "mariadbd"),
+    _MySQLConnection,
+    _mysql_arguments,
+    130.0,
+    mysql.MYSQL_SYNTAX,
+)
 REDIS = Database(
     "Redis", 6379, ("redis-server", "valkey-server", "keydb-server"), _RedisConnection, _redis_arguments, 70.0
 )

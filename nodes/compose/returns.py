@@ -537,11 +537,10 @@ class ReturnWatch:
     async def _has_write(self, node: str, write: Write) -> bool:
         """Return whether a node shows the write. If it does not, record how many writes it has."""
         with contextlib.suppress(*ERRORS):
-            async with closing(self._deployment.connect_directly(node)) as connection:
-                reply = await asyncio.wait_for(connection.peek([write.key]), 5 * ANSWER_S)
-                if write.element in reply.value[0]:
-                    return True
-                reply = await asyncio.wait_for(connection.peek(list(self._keys)), 5 * ANSWER_S)
+            reply = await asyncio.wait_for(self._deployment.peek(node, [write.key]), 5 * ANSWER_S)
+            if write.element in reply.value[0]:
+                return True
+            reply = await asyncio.wait_for(self._deployment.peek(node, list(self._keys)), 5 * ANSWER_S)
             self._progress[node].record_writes(sum(map(len, reply.value)), time.monotonic())
         return False
 

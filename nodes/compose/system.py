@@ -23,7 +23,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from msgspec.structs import replace
 
@@ -43,6 +43,7 @@ from harness.api.fault_scenario import (
 from harness.api.machine import CLIENTS
 from harness.api.server_failures import ABOUT_QUORUM, LOST_QUORUM, Absence, AbsenceKind
 from harness.api.servers import asking, until
+from harness.api.sql import CustomSql, UserSql
 from harness.api.steps import (
     Inject,
     Step,
@@ -56,6 +57,8 @@ from nodes.compose.protocols import ERRORS, Connection, ServerState
 from nodes.compose.returns import ReturnWatch, Write
 from nodes.compose.server_process import ServerProcess
 from nodes.systems import server_messages
+from nodes.systems.sql.connections import SqlClient
+from nodes.systems.sql.user_sql import SqlProgram
 
 RECONNECT_S = 2.0
 """Half of the clients replace their connection at this interval, so that they find a new primary."""
@@ -154,10 +157,7 @@ class UrlClient:
         self._expires_s = 0.0
 
     async def append(self, key: str, element: int) -> api.Reply:
-        self._system.keys.add(key)
-        reply = await self._call(lambda connection: connection.append(key, element))
-        self._system.last_write = Write(key, element)
-        return api.Reply(node=self._system.identities.get(reply.node or ""))
+        return await self._write(Write(key, element), lambda connection: connection.append(key, element))
 
     async def get(self, key: str) -> api.Reply:
         """Read a list through the URL. A load balancer may return stale data from a replica."""
@@ -166,14 +166,19 @@ class UrlClient:
     async def peek(self, keys: Sequence[str]) -> api.Reply:
         """Read lists directly from the client's node, or else from the current primary."""
         node = self._node or await self._system.route(0, None)
-        async with closing(self._system.deployment.connect_directly(node)) as connection:
-            return replace(await connection.peek(keys), node=node)
+        return replace(await self._system.deployment.peek(node, keys), node=node)
 
     async def close(self) -> None:
         connection = self._connection
         self._connection = None
         if connection:
             await connection.close()
+
+    async def _write(self, write: Write, request: Callable[[Connection], Awaitable[api.Reply]]) -> api.Reply:
+        self._system.keys.add(write.key)
+        reply = await self._call(request)
+        self._system.last_write = write
+        return api.Reply(node=self._system.identities.get(reply.node or ""))
 
     async def _call(self, request: Callable[[Connection], Awaitable[api.Reply]]) -> api.Reply:
         if self._connection is None or time.monotonic() >= self._expires_s:
@@ -187,7 +192,29 @@ class UrlClient:
             raise
 
 
-class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Maintenance):
+class _SqlUrlClient(UrlClient):
+    """A client that also has the operations of `CustomSql`."""
+
+    async def add(self, key: str, number: int) -> api.Reply:
+        return await self._write(
+            Write(key, number), lambda connection: self._program.add(cast(SqlClient, connection), number)
+        )
+
+    async def invariant(self, name: str) -> api.Reply:
+        node = self._node or await self._system.route(0, None)
+        async with closing(self._system.deployment.connect_directly(node)) as connection:
+            return api.Reply(
+                value=await self._program.invariant(cast(SqlClient, connection), name), node=node
+            )
+
+    @property
+    def _program(self) -> SqlProgram:
+        program = self._system.deployment.program
+        assert program, "no other workload may use these operations, because `Traits.client_class` lacks them"
+        return program
+
+
+class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Maintenance, CustomSql):
     """The PostgreSQL, MySQL, MariaDB or Redis deployment in your own Compose file. Select it with `--compose`."""
 
     name = "Compose deployment"
@@ -374,6 +401,19 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
             await api.together(machine.flush_disk() for machine in self._cluster.machines.values())
         self._follower = asyncio.create_task(self._follow_url())
 
+    async def install_sql(self, sql: UserSql, timeout_s: float) -> None:
+        """The URL's account creates the schema, as the application's migrations would."""
+
+        async def connect() -> SqlClient:
+            return cast(SqlClient, await self._connect())
+
+        database = self.deployment.url.database
+        if database.dialect is None:
+            raise api.UsageError(f"{database.title} cannot run the SQL in {sql.transaction.file}")
+        program = SqlProgram(sql, database.dialect)
+        await program.install(connect, connect, timeout_s)
+        self.deployment.program = program
+
     async def recreate(self, _: str) -> tuple[api.Evidence, ...]:
         """Replace all containers, whichever node is the target. The evidence names data that is left behind."""
         machines = self._cluster.machines
@@ -417,7 +457,7 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
         return api.NodeStatus(role=api.Role.WITNESS)
 
     def client(self, node: str) -> UrlClient:
-        return UrlClient(self, partial(self._connect, node), node, math.inf)
+        return _SqlUrlClient(self, partial(self._connect, node), node, math.inf)
 
     def routed_client(self, process: int) -> UrlClient:
         """Return a client of the URL. The harness's own clients, which have negative ids, always reconnect."""
@@ -427,7 +467,7 @@ class ComposeSystem(DeployedSystem, api.ClientRouting, api.Diagnostics, api.Main
             lifetime_s = RECONNECT_S
         else:
             lifetime_s = math.inf
-        return UrlClient(self, self._connect, None, lifetime_s)
+        return _SqlUrlClient(self, self._connect, None, lifetime_s)
 
     async def version(self, node: str) -> str:
         return f"with {self.deployment.url.database.title} {(await self._ask(node)).version}"

@@ -25,6 +25,7 @@ from harness.run.context import RunContext
 from harness.run.monitors.status import ask
 from harness.run.phase import Phase
 from harness.run.read.inspections import inspect_after_reads
+from harness.run.read.invariants import evaluate_invariants
 from harness.run.read.node_reads import read_keys
 from harness.run.read.set_reads import SetReader
 from harness.run.start.readiness import looping_nodes
@@ -62,6 +63,7 @@ class ReadingPhase(Phase[Reading]):
                 await self._read_set(run.workload)
             else:
                 await self._read_keys()
+            await run.with_grace(evaluate_invariants(run, self._recovery))
         return self.result
 
     @property

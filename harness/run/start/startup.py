@@ -106,6 +106,7 @@ class StartupPhase(Phase[Startup]):
             unready = await find_unready(run.system) if formed else ()
             raise NodeError("; ".join((why, *unready))) from error
         self._establish(first_start_s=ready_s - deadline.left_s)
+        await run.workload.prepare_system(run.system, run.scenario.recovery_s)
         left_s = max(0.0, deadline.left_s)
         primary = None
         if run.contract.has_primary:

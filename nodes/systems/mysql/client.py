@@ -13,6 +13,14 @@ import aiomysql
 from harness.api import DoesNotExist, OperationFailed, Reply
 from harness.api.servers import cannot_connect
 from nodes.systems.sql.connections import Conflict, Rows
+from nodes.systems.sql.statements import Dialect
+
+MYSQL_SYNTAX = Dialect(
+    comment=r"(?:\#|--(?!\S))[^\n]*|/\*(?!M?!).*?\*/",
+    quoted=r"""'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|`[^`]*`""",
+    placeholder="%s",
+    data_error=aiomysql.DataError,
+)
 
 TABLE = "acked_lists"
 CREATE_TABLE = (

@@ -18,7 +18,7 @@ from harness.api import Inspection, Machine, NodeError, NodeStatus, Process, Rol
 from harness.api.configuration import Configuration
 from harness.api.servers import WAIT_S
 from nodes.systems import unknown_options
-from nodes.systems.mysql.client import CREATE_TABLE, TABLE, MySQLClient
+from nodes.systems.mysql.client import CREATE_TABLE, MYSQL_SYNTAX, TABLE, MySQLClient
 from nodes.systems.mysql.configuration import applies_to_version
 from nodes.systems.mysql.settings import CONNECT_RETRY_S, BaseSettings, BinlogSettings
 from nodes.systems.sql.account import COMMAND_S, DataDirectoryCache, ServiceAccount
@@ -30,9 +30,14 @@ CREATE DATABASE acked;
 CREATE USER operator IDENTIFIED BY '{password}';
 GRANT ALL ON *.* TO operator;
 CREATE USER acked IDENTIFIED BY '{password}' WITH MAX_USER_CONNECTIONS 120;
-GRANT SELECT, INSERT, UPDATE, DELETE ON acked.* TO acked;
+GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON acked.* TO acked;
 {table};
 """
+_OTHER_TABLES = (
+    "SELECT table_name AS name FROM information_schema.tables"
+    " WHERE table_schema = 'acked' AND engine IN ('InnoDB', 'MyISAM', 'Aria') AND table_name <> %s"
+)
+"""The tables of a workload's own schema, except those whose engine does not support CHECK TABLE."""
 _LAYOUT = re.compile(r"--(innodb_(\w+_size|\w+_capacity|data_file_path|undo_tablespaces)|lower_case\w+)=")
 """The options that determine the layout of a new data directory."""
 
@@ -40,6 +45,7 @@ _LAYOUT = re.compile(r"--(innodb_(\w+_size|\w+_capacity|data_file_path|undo_tabl
 class BaseServer[SettingsT: BaseSettings](abc.ABC):
     """The MySQL or MariaDB server of one node, with or without Galera. Its data directory is named `data`."""
 
+    dialect = MYSQL_SYNTAX
     user: str
     programs: tuple[str, ...]
     """The required programs. The first is the server."""
@@ -83,10 +89,15 @@ class BaseServer[SettingsT: BaseSettings](abc.ABC):
         return str(await self.admin.value("SELECT SUBSTRING_INDEX(@@version, '-', 1)"))
 
     async def inspect(self) -> Inspection:
-        rows = await self.admin.execute(f"CHECK TABLE acked.{TABLE}", timeout_s=COMMAND_S)
-        if (rows[-1]["Msg_type"], rows[-1]["Msg_text"]) == ("status", "OK"):
+        others = await self.admin.execute(_OTHER_TABLES, TABLE, timeout_s=COMMAND_S)
+        names = (TABLE, *(row["name"].replace("`", "``") for row in others))
+        tables = ", ".join(f"acked.`{name}`" for name in names)
+        rows = await self.admin.execute(f"CHECK TABLE {tables}", timeout_s=COMMAND_S)
+        # The last row of each table has its result.
+        intact = {row["Table"]: (row["Msg_type"], row["Msg_text"]) == ("status", "OK") for row in rows}
+        if all(intact.values()):
             return Inspection(by="CHECK TABLE")
-        messages = tuple(row["Msg_text"] for row in rows)
+        messages = tuple(row["Msg_text"] for row in rows if not intact[row["Table"]])
         # The statement also reports a lock timeout or a missing table in this way.
         if not any("corrupt" in message.lower() for message in messages):
             raise NodeError(f"{self.machine.name}: CHECK TABLE failed: {'; '.join(messages)}")
@@ -94,6 +105,9 @@ class BaseServer[SettingsT: BaseSettings](abc.ABC):
 
     def client(self) -> MySQLClient:
         return self._client(self._login | {"user": "acked", "db": "acked"}, node=self.machine.name)
+
+    def owner(self) -> MySQLClient:
+        return MySQLClient({**self._login, **self._operator, "db": "acked"})
 
     @abc.abstractmethod
     async def _initialize(self, *options: str) -> None:

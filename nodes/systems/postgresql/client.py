@@ -22,6 +22,7 @@ from psycopg.pq.abc import PGresult
 
 from harness.api import DoesNotExist, OperationFailed, Reply
 from nodes.systems.sql.connections import Conflict, Rows
+from nodes.systems.sql.statements import Dialect
 
 
 class PostgresConnection:
@@ -119,6 +120,13 @@ def _encode(statement: str, arguments: int, encoding: str) -> bytes:
         statement %= tuple(f"${number}" for number in range(1, arguments + 1))
     return statement.encode(encoding)
 
+
+POSTGRESQL_SYNTAX = Dialect(
+    comment=r"--[^\n]*|/\*(?:/\*.*?\*/|.)*?\*/",
+    quoted=r"""E'(?:\\.|''|[^'\\])*'|'[^']*'|"[^"]*"|(?P<tag>\$(?!\d)\w*\$).*?(?-i:(?P=tag))""",
+    placeholder="(%s::integer)",  # the driver would choose the smallest type that holds each number
+    data_error=psycopg.DataError,
+)
 
 TABLE = "acked_lists"
 CREATE_TABLE = "CREATE TABLE {table} (key text PRIMARY KEY, elements bigint[] NOT NULL)"

@@ -17,7 +17,7 @@ from harness.api import (
     UnsupportedCheck,
 )
 from harness.api.servers import WAIT_S
-from nodes.systems.postgresql.client import CREATE_TABLE, TABLE, PostgresClient
+from nodes.systems.postgresql.client import CREATE_TABLE, POSTGRESQL_SYNTAX, TABLE, PostgresClient
 from nodes.systems.postgresql.settings import PostgresSettings
 from nodes.systems.releases import find_newest
 from nodes.systems.sql.account import COMMAND_S, ServiceAccount
@@ -66,6 +66,9 @@ _KEEPALIVES = "keepalives_idle=1 keepalives_interval=1"
 
 _OLDEST_SEGMENT = "SELECT min(right(name, 16)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'"
 
+_USERS_OBJECTS = ("SCHEMAS", "TABLES", "SEQUENCES")
+"""The clients may use all objects of these kinds that the schema of a workload creates."""
+
 _CREATE_AMCHECK = "DO $$ BEGIN CREATE EXTENSION amcheck; EXCEPTION WHEN OTHERS THEN NULL; END $$"
 """A build may lack the extension. `PostgresNode.inspect` then says so."""
 _CHECK_INDEXES = """
@@ -84,6 +87,8 @@ _HAS_HEAP_CHECK = "SELECT to_regproc('verify_heapam') IS NOT NULL"
 
 class PostgresNode:
     """The Unix user, the programs and the connections of one node. Call `find_programs` first."""
+
+    dialect = POSTGRESQL_SYNTAX
 
     def __init__(self, machine: Machine, settings: PostgresSettings, password: str) -> None:
         self.machine = machine
@@ -146,6 +151,7 @@ class PostgresNode:
             "ALTER ROLE acked SET deadlock_timeout = '20ms'",  # clients would time out before the default of 1 s
             CREATE_TABLE.format(table=TABLE),
             f"GRANT ALL ON {TABLE} TO acked",
+            *(f"ALTER DEFAULT PRIVILEGES GRANT ALL ON {kind} TO acked" for kind in _USERS_OBJECTS),
             _CREATE_AMCHECK,
         )
 
@@ -174,6 +180,9 @@ class PostgresNode:
             ignore_warnings=self._settings.ignore_warnings,
             cancel_after_s=self._settings.cancel_after_s,
         )
+
+    def owner(self) -> PostgresClient:
+        return PostgresClient(self._conninfo("postgres"))
 
     async def status(self) -> NodeStatus:
         """Return the node's status. Its epoch is the timeline, and its log positions are byte offsets in the WAL.

@@ -12,6 +12,7 @@ Each system class extends the previous one, and has one server object for each n
 
 import abc
 from collections.abc import Collection, Mapping
+from functools import partial
 from typing import Annotated, Literal, Protocol
 
 from msgspec import Meta
@@ -20,9 +21,12 @@ from msgspec.structs import replace
 from harness import api
 from harness.api import sharing
 from harness.api.servers import failover_timeouts
+from harness.api.sql import CustomSql, UserSql
 from nodes.systems.releases import Build, SystemWithBuild
 from nodes.systems.sql.account import ServiceAccount
 from nodes.systems.sql.connections import AdminPool, SqlClient, WorkloadClient
+from nodes.systems.sql.statements import Dialect
+from nodes.systems.sql.user_sql import SqlProgram, SqlProgramClient
 
 FailoverKind = Annotated[Literal["manual", "automatic"], Meta(description="who replaces a failed primary")]
 
@@ -53,9 +57,13 @@ class SqlNode(Protocol):
 
     account: ServiceAccount
     admin: AdminPool
+    dialect: Dialect
 
     def client(self) -> SqlClient:
         """Return a client without administrative privileges."""
+
+    def owner(self) -> SqlClient:
+        """Return an administrator's client of the same database. `client` may use the tables that it creates."""
 
     async def version(self) -> str:
         """Return the version of the running server."""
@@ -96,11 +104,12 @@ BACKUP_OPERATIONS: Mapping[str, Collection[api.Effect]] = {
 }
 
 
-class SqlSystem[NodeT: SqlNode](SystemWithBuild, api.ServerConfiguration):
+class SqlSystem[NodeT: SqlNode](SystemWithBuild, api.ServerConfiguration, CustomSql):
     """The base of all SQL systems. A subclass calls `_configure` in `__init__` and fills `_servers` in `setup`."""
 
     traits = api.Traits(client_class=WorkloadClient, deletes=True)
     key_bytes = 1500
+    _program: SqlProgram | None = None
 
     def _configure(self, settings: SqlSettings, isolation: api.IsolationLevel) -> None:
         self._contract = settings.contract
@@ -122,7 +131,18 @@ class SqlSystem[NodeT: SqlNode](SystemWithBuild, api.ServerConfiguration):
     async def inspect(self, node: str) -> api.Inspection:
         return await self._servers[node].inspect()
 
-    def client(self, node: str) -> WorkloadClient:
+    async def install_sql(self, sql: UserSql, timeout_s: float) -> None:
+        async def connect(*, as_owner: bool) -> SqlClient:
+            primary = self._servers[await self.route(0, None)]
+            return primary.owner() if as_owner else primary.client()
+
+        program = SqlProgram(sql, self._servers[self._contract.nodes[0]].dialect)
+        await program.install(partial(connect, as_owner=True), partial(connect, as_owner=False), timeout_s)
+        self._program = program
+
+    def client(self, node: str) -> api.Client:
+        if self._program:
+            return SqlProgramClient(node, self._servers[node].client(), self._program)
         return WorkloadClient(node, self._servers[node].client(), self, self._isolation)
 
     async def disconnect(self) -> None:

@@ -52,6 +52,7 @@ class World:
         self.deployment = mock.AsyncMock(
             url=SimpleNamespace(database=MYSQL), first_start_s=1, connect_directly=self.servers.get
         )
+        self.deployment.peek = lambda node, keys: self.servers[node].peek(keys)
         self.watch = ReturnWatch(
             Compose(files=(), nodes=("a", "b"), **options), self.deployment, self.cluster, ()
         )

@@ -43,6 +43,7 @@ SPECIAL = {
     "the timeouts of `asking` and `until`": "servers.ANSWER_S servers.WAIT_S",
     "settings that need no `--trust`": "HARMLESS",
     "transactions": "COUNTER IsolationLevel",
+    "the user's own SQL": "sql.CustomSql sql.UserSql sql.SqlText sql.BrokenRows sql.PARAMETER sql.FIRST_NUMBER",
     "`--config`": "ServerConfiguration configuration.Configuration configuration.ConfigLine "
     "configuration.Deployment configuration.OmittedSetting configuration.Risk configuration.FaultPattern "
     "configuration.ConfigFile configuration.Copy configuration.Fix configuration.Procedure",

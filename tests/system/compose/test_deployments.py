@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.command import acked
 from tests.support.compose import IMAGE, REDIS_IMAGE, ROOT, result_of, verify
+from tests.support.ledger import LEDGER, write_split_ledger
 
 pytestmark = [
     pytest.mark.needs("disk faults", "Compose", "redis-server"),
@@ -65,6 +66,20 @@ def test_the_verdict_depends_on_the_setting(deployment, variable, scenario, lose
     monkeypatch.setenv(*variable.split("="))
     verify(*deployment, f"--scenario={scenario}", code=int(loses))
     assert (result_of(scenario)["lost"] > 0) == loses
+
+
+def test_a_power_cut_separates_the_transactions_of_a_split_ledger(tmp_path):
+    workload = write_split_ledger(tmp_path, "sleep")
+    output = verify(*MARIADB, "--scenario=all-lose-power", f"--set=workload={workload}", code=1)
+    assert "the invariant 'balances-match-payments' is violated on db" in output
+
+
+@pytest.mark.long
+def test_the_invariants_of_the_ledger_are_evaluated_on_the_replicas_too(monkeypatch):
+    monkeypatch.setenv("SYNCHRONOUS", "true")
+    verify(*PATRONI, "--scenario=primary-isolated", f"--set=workload={LEDGER}", code=0)
+    summaries = [check["summary"] for check in result_of("primary-isolated")["checks"]]
+    assert any("1 invariant returned no rows on pg1, pg2, pg3" in summary for summary in summaries)
 
 
 @pytest.mark.long

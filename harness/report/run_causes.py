@@ -103,7 +103,7 @@ def _identifiers(cause: RootCause) -> Iterator[Paragraph]:
         text = (
             f"Decided by the {'rules' if len(cause.rules) > 1 else 'rule'} ",
             joined(rules, ", "),
-            ". The manual's page “Guarantees and verdicts” defines each rule.",
+            ". The manual's page “Rules for verdicts and lost writes” defines each rule.",
         )
         yield Paragraph(text, level=Level.DETAIL, style="soft key")
     if cause.verdict is Verdict.FAILED:

@@ -5,13 +5,17 @@ import re
 from collections.abc import Callable, Iterator
 from types import ModuleType
 
-from checkers.durability import black_box, classifier
+from checkers.durability import black_box, by_node_events, classifier
 from checkers.durability.classification import status_of
 from harness.batch.conclude import verdict
 
 
 def losses() -> Iterator[str]:
-    """Yield the definitions of the terms and the classifier's tables for systems without node events."""
+    """Yield the definitions of the terms and one table for each of the classifier's tables."""
+    yield from ("### With node events", "", *_terms(by_node_events))
+    yield from _table("All modes", {**classifier.LOG_RULES, **classifier.ELECTION_RULES})
+    yield from _table("Then, in `async`", classifier.ASYNC_ELECTION_RULES)
+    yield from _table("Then, in other modes", classifier.REPLICATED_ELECTION_RULES)
     yield from ("### Without node events", "", *_terms(black_box))
     yield from _table("In `async`", classifier.ASYNC_BLACK_BOX_RULES)
     yield from _table("In other modes", classifier.REPLICATED_BLACK_BOX_RULES)

@@ -364,13 +364,26 @@ async def settle(
     return Settling(complaint, settled=None, catching_up=progress.out_of_sync())
 
 
+def _find_divergent_log(statuses: dict[str, NodeStatus]) -> str | None:
+    """Name a node of an older epoch whose log is longer than the primary's. Its offset is equal only by chance."""
+    primaries = [status for status in statuses.values() if status.role is Role.PRIMARY]
+    primary = max(primaries, key=lambda status: status.epoch, default=None)
+    if primary is None or primary.applied is None:
+        return None
+    end = max(primary.applied, primary.flushed or 0)
+    for node, status in statuses.items():
+        if 0 < status.epoch < primary.epoch and (status.flushed or 0) > end:
+            return f"{node} still had entries of epoch {status.epoch} that the primary lacks"
+    return None
+
+
 def _unsettled(statuses: dict[str, NodeStatus], nodes: tuple[str, ...]) -> str | None:
     silent = [node for node in nodes if node not in statuses]
     if silent:
         return f"{', '.join(silent)} did not answer"
     applied = {node: status.applied for node, status in statuses.items()}
     if len(set(applied.values())) <= 1:
-        return None
+        return _find_divergent_log(statuses)
     return "the applied offsets differed: " + ", ".join(
         f"{node}: {'unknown' if offset is None else offset}" for node, offset in applied.items()
     )

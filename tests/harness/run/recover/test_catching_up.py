@@ -59,6 +59,21 @@ def test_the_wait_lasts_while_a_replica_advances(system, settled, catching_up, m
     assert (settling.settled, list(settling.catching_up)) == (settled, catching_up)
 
 
+@pytest.mark.parametrize(("epoch", "flushed", "settled"), [(1, 12, False), (1, 10, True), (2, 12, True)])
+def test_an_equal_offset_in_a_divergent_log_does_not_settle(epoch, flushed, settled):
+    async def status(node):
+        if node == "n1":
+            return NodeStatus(role=Role.REPLICA, epoch=epoch, applied=10, flushed=flushed)
+        return NodeStatus(
+            role=Role.PRIMARY if node == "n2" else Role.REPLICA, epoch=2, applied=10, flushed=10
+        )
+
+    system = StubSystem()
+    system.status = status
+    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+        assert runner.run(readiness.settle(system, NODES, deadline_s=1)).settled is settled
+
+
 def watch_progress(mode: Mode, offsets: Callable[[int], dict[str, int]]) -> NodeProgress:
     """Return the progress after ten seconds. The primary is n1, and nodes without an offset are silent."""
     progress = NodeProgress(contract_for(mode, NODES))

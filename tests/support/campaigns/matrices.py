@@ -31,7 +31,7 @@ _PAGE = Path(__file__).parents[3] / "docs/reference/matrix.md"
 _HEADING = """\
 ## Results on unmodified systems
 
-Each row is one `acked verify --system SYSTEM --mode MODE`. Other seeds can show other
+`sudo make matrices` runs `acked verify` for each system, here on two cores. Other seeds can show other
 [recognized issues](known-findings.md#recognized-issues).
 
 | System | Mode | Release | Duration | Recognized issues |
@@ -54,7 +54,7 @@ ROWS: Mapping[str, Row] = {
     "mirror": Row(Mode.SYNC, ("--expect-no-loss",)),
     "mongodb": Row(Mode.QUORUM),
     "mysql": Row(Mode.SEMI_SYNC),
-    "nats": Row(Mode.QUORUM),
+    "nats": Row(Mode.QUORUM, ("--exclude=switchover",)),  # Debian's release cannot choose a leader
     "patroni": Row(Mode.SEMI_SYNC),
     "postgresql": Row(Mode.SEMI_SYNC),
     "redis": Row(Mode.SEMI_SYNC_MEMORY),

@@ -205,7 +205,7 @@ mariadb-relay-log-missing:
     - log: Failed to initialize the master info structure
   outage: true
   cause: After a power cut, a replica's saved position named a relay log that it could not find, so it did not replicate again.
-  fix: No tested fix is known. After a power cut, check that each replica is replicating.
+  fix: If the replicas use GTIDs, set relay_log_recovery = ON. They discard their relay logs at each start anyway.
 
 mariadb-partial-binlog-event:
   systems: [mariadb]

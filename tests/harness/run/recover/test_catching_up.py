@@ -59,7 +59,7 @@ def test_the_wait_lasts_while_a_replica_advances(system, settled, catching_up, m
     assert (settling.settled, list(settling.catching_up)) == (settled, catching_up)
 
 
-@pytest.mark.parametrize(("epoch", "flushed", "settled"), [(1, 12, False), (1, 10, True), (2, 12, True)])
+@pytest.mark.parametrize(("epoch", "flushed", "settled"), [(1, 12, None), (1, 10, True), (2, 12, True)])
 def test_an_equal_offset_in_a_divergent_log_does_not_settle(epoch, flushed, settled):
     async def status(node):
         if node == "n1":

@@ -406,7 +406,7 @@ def test_the_pytest_plugin_never_discards_a_run_with_a_problem(ending: str) -> N
     assert bool(acked.discarded) is (ending in HARMLESS and ending != "failed setup")
 
 
-def test_a_starved_host_does_not_excuse_a_timeout_that_a_known_issue_explains():
+def test_a_timeout_that_a_known_issue_explains_is_a_problem_on_a_starved_host():
     run = replace(summarize(outcomes.result_for(ENDINGS["timeout"]), directory=None), starved="1 s late")
     assert not problems.shows_problem(run)
     issue = Resemblance(known_issue="21d", cause="a gap", fix="reboot", loses=False, evidence=None)

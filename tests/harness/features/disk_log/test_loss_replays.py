@@ -65,8 +65,9 @@ def test_a_write_that_had_its_copies_is_not_replayed():
 
 def test_a_write_that_has_tested_the_recovery_is_not_replayed():
     run = replaced_primary(Mode.ASYNC)
-    assert planned(run, {}).loss_replays
-    assert not planned(replace(run, stopped_ns=ms(150)), {}).loss_replays
+    log = planned(run, {})
+    assert log.loss_replays
+    assert not list(losses.plan_replays(replace(run, stopped_ns=ms(150)), log, lambda _: True))
 
 
 def test_the_replay_precedes_the_fault_that_destroys_the_disk():

@@ -11,11 +11,12 @@ The authors of other plugins import from one module each: `harness.api.fault`, `
 
 from harness.api import servers
 from harness.api.background import BackgroundWork, Counted, Level, Thresholds
+from harness.api.backups import Backups
 from harness.api.capabilities import NamedProcesses
 from harness.api.clients import Client, ClientProgram
 from harness.api.configuration import ServerSetting
 from harness.api.contract import Contract, Failover, IsolationLevel, Mode, Visibility, contract_for
-from harness.api.injection import Effect, Evidence
+from harness.api.injection import Effect, Evidence, LogPosition, Restore
 from harness.api.interfaces import (
     ClientRouting,
     ColdStandby,
@@ -26,6 +27,7 @@ from harness.api.interfaces import (
     Maintenance,
     ManagedService,
     ManualFailover,
+    Membership,
     NodeEvents,
     ServerConfiguration,
     ServerOrigin,
@@ -54,6 +56,7 @@ __all__ = [
     "COUNTER",
     "HARMLESS",
     "BackgroundWork",
+    "Backups",
     "Client",
     "ClientProgram",
     "ClientRouting",
@@ -74,10 +77,12 @@ __all__ = [
     "LeaderlessSystem",
     "Level",
     "LogComparison",
+    "LogPosition",
     "Machine",
     "Maintenance",
     "ManagedService",
     "ManualFailover",
+    "Membership",
     "MissingError",
     "Mode",
     "NamedProcesses",
@@ -92,6 +97,7 @@ __all__ = [
     "ReplicaGroup",
     "ReplicatedServer",
     "Reply",
+    "Restore",
     "Role",
     "ServerConfiguration",
     "ServerOrigin",

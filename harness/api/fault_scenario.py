@@ -37,7 +37,7 @@ from msgspec.structs import replace
 
 from harness.api.background import BackgroundWork, Level
 from harness.api.conditions import Condition, ConditionKind
-from harness.api.contract import Contract, Failover
+from harness.api.contract import Contract, Failover, Mode
 from harness.api.runbook import PROMOTE
 from harness.api.steps import (
     MOST_ADVANCED,
@@ -198,6 +198,8 @@ class FaultScenario(Struct, frozen=True, kw_only=True):
     """Whether the system may wait for its old primary instead of failing over."""
     switchover: bool = False
     """Whether the scenario requires a switchover."""
+    interface: type | None = None
+    """An optional interface that the adapter must implement, such as `Backups`."""
     operation_timeout_s: float = 0.0
     """The minimum time for which clients wait for a reply."""
     round_trip_s: float = 0.0
@@ -265,6 +267,19 @@ def without_successor(contract: Contract) -> str:
         return "a new primary cannot acknowledge writes while the old primary is down"
     if contract.holds_elections and not contract.elects(others):
         return "too few nodes remain to elect a new primary"
+    return ""
+
+
+def without_spare_member(contract: Contract) -> str:
+    """Return why the removal of a member would change the copies that a write requires, or "" if it would not."""
+    remaining = len(contract.nodes) - 1
+    copies = contract.copies
+    if copies.required_nodes or copies.count > remaining:
+        return "every write needs a copy on a node that could be removed"
+    if contract.mode is Mode.QUORUM and remaining // 2 + 1 != copies.count:
+        return "the remaining members would have a smaller majority"
+    if contract.failover.kind is Failover.WITNESS or (contract.holds_elections and remaining < 2):
+        return "too few members would remain for an election"
     return ""
 
 

@@ -63,6 +63,10 @@ class Effect(enum.StrEnum):
     """The operator overrides the system's refusal to promote."""
     SWITCHED_OVER = "switched-over"
     """The running primary hands over to the target, in a planned switchover."""
+    REMOVED = "removed"
+    """Accompanies `DISK_LOST`: the target is no longer a member, although its server may still run."""
+    RESTORED = "restored"
+    """Accompanies `DISK_LOST`: the cluster returns with the data of a backup."""
 
 
 DAMAGE = (Effect.DISK_DAMAGED, Effect.BIT_FLIPPED)
@@ -97,6 +101,25 @@ class Stall(Struct, frozen=True, kw_only=True):
     was released."""
 
 
+class LogPosition(Struct, frozen=True, kw_only=True):
+    """A place in the log, in the units of `NodeStatus.epoch` and `NodeStatus.flushed`."""
+
+    epoch: int
+    offset: Int64
+
+
+class Restore(Struct, frozen=True, kw_only=True):
+    """What an adapter knows about a restore of its cluster from a backup."""
+
+    by: str
+    """The tools that restored the data, such as "etcdctl snapshot restore"."""
+    archived: LogPosition | None = None
+    """The end of the log of the surviving timeline that the server has archived, or None without an archive.
+    Derive it from what the server has handed over, and not from what the restore has replayed."""
+    gap: str = ""
+    """Describes a part of the log before `archived` that the server has never archived, if there is one."""
+
+
 class Evidence(Struct, frozen=True, kw_only=True):
     """One observation of whether an injection or a heal took effect, independent of the injecting tool."""
 
@@ -127,6 +150,10 @@ class Evidence(Struct, frozen=True, kw_only=True):
     """For a heal, whether `node` refused to work, and was given a blank disk."""
     version: str = ""
     """For a heal that upgraded a server, the version that it then ran."""
+    backed_up: bool = False
+    """A backup of `node` has reported success. It began no earlier than the injection."""
+    restore: Restore | None = None
+    """The whole cluster was restored from the latest backup that had reported success."""
 
 
 def idle(what: str, node: str | None = None) -> Evidence:

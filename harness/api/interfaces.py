@@ -105,6 +105,26 @@ class Switchover(Interface):
         """
 
 
+class Membership(Interface):
+    """An operator can remove a node from the cluster, and add it again. The fault `remove-member` needs this."""
+
+    @abstractmethod
+    async def remove_member(self, node: str) -> str:
+        """Remove a node through the server's own interface, and return a sentence about the remaining members.
+
+        The node may be the primary, and may be down. Do not stop its server. Succeed if the node is no member.
+        Raise OperationFailed if it is certainly still a member, and NodeError if the outcome is unknown.
+        """
+
+    @abstractmethod
+    async def add_member(self, node: str) -> str:
+        """Add a stopped node with a blank disk as a new member, and return a sentence about the members.
+
+        Acked calls this after `remove_member` has succeeded, and then calls `start`. After OperationFailed or
+        NodeError, it calls this method again, so succeed if an earlier call has already added the node.
+        """
+
+
 class DependsOnVersion(Interface):
     """Whether the system supports an interface depends on the server's version, which `setup` finds out."""
 

@@ -10,9 +10,10 @@ from msgspec.structs import replace
 
 from harness import features, plugins
 from harness.api import capabilities
+from harness.api.backups import Backups
 from harness.api.builtin_interfaces import Simulated
 from harness.api.fault import Fault
-from harness.api.interfaces import DependsOnVersion, ManagedService, ManualFailover, Switchover
+from harness.api.interfaces import DependsOnVersion, ManagedService, ManualFailover, Membership, Switchover
 from harness.api.machine import Capability, Cluster, MissingCapability
 from harness.api.steps import NOTHING, Inject
 from harness.api.system import System
@@ -42,6 +43,8 @@ BUILT_IN: Mapping[Capability, str] = {
     ManagedService: "a system that can identify the server behind an endpoint",
     ManualFailover: "a system in which an operator can promote a node",
     Switchover: "a system whose primary can hand over to a replica",
+    Backups: "a system that can be restored from a backup",
+    Membership: "a system from which a member can be removed",
 }
 """How messages describe each built-in capability. Any other capability is shown by its class name."""
 

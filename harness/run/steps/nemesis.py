@@ -378,11 +378,11 @@ def _describe_options(step: Inject, fault: Fault) -> Iterator[str]:
 
 
 def _lasts_until_healed(step: Inject, effects: tuple[Effect, ...]) -> bool:
-    """Return False for a switchover, and for damage that no step can heal, which would prevent a rebuild."""
+    """Return False for a switchover or a restore, and for damage that no step can heal, to allow a rebuild."""
     only_damages = bool(effects) and all(effect in DAMAGE for effect in effects)
     if only_damages:
         return step.name is not None
-    return Effect.SWITCHED_OVER not in effects
+    return Effect.SWITCHED_OVER not in effects and Effect.RESTORED not in effects
 
 
 def _never_injected(injection: Injection, why: str, omission: Omission = Omission.OTHER) -> Injection:

@@ -63,10 +63,12 @@ from harness.api.steps import (
 from harness.api.system import System
 from harness.scenario import plugin_facts
 from harness.scenario.builtin import latency, probe
+from harness.scenario.builtin.backup_restored import BACKUP_RESTORED
 from harness.scenario.builtin.elections import ELECTIONS
 from harness.scenario.builtin.latency import LATENCY
 from harness.scenario.builtin.leaderless import LEADERLESS
 from harness.scenario.builtin.maintenance import MAINTENANCE
+from harness.scenario.builtin.member_replaced import MEMBER_REPLACED
 from harness.scenario.builtin.probe import PROBE
 from harness.scenario.builtin.storage import ALL_LOSE_POWER, STORAGE, recovery_s
 
@@ -554,6 +556,8 @@ FAULT_SCENARIOS: Mapping[str, FaultScenario] = {
     ),
     **ELECTIONS,
     **MAINTENANCE,
+    "backup-restored": BACKUP_RESTORED,
+    "member-replaced": MEMBER_REPLACED,
     COMBINATIONS: FaultScenario(
         group=Group.GENERATED,
         what="generated rounds combine each fault with different moments, targets, durations and further failures",

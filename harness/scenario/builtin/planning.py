@@ -209,6 +209,10 @@ def why_omitted(base_scenario: Scenario, scenario_id: FaultScenarioId) -> Omitte
         return Omitted(Obstacle.ADAPTER, reason)
     if fault_scenario.switchover and not isinstance(system, Switchover):
         return Omitted(Obstacle.ADAPTER, "the system has no `switch_over` method")
+    if fault_scenario.interface and not isinstance(system, fault_scenario.interface):
+        return Omitted(
+            Obstacle.ADAPTER, f"the adapter lacks the interface `{fault_scenario.interface.__name__}`"
+        )
     return None
 
 

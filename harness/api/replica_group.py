@@ -112,6 +112,7 @@ class _Member:
         self.stranded = False  # it needs a clone only because the primary has removed a log
         self.caught_up = False  # it has reached the primary's position in the current epoch
         self.log_start = 0  # a clone may be unable to serve the log before this position
+        self.is_restored = False  # its data was replaced, and `log_start` is unknown until its server answers
         self.primary_epoch = (
             0  # the epoch in which it was the primary, or 0 if its data has since been replaced
         )
@@ -155,6 +156,14 @@ class _Member:
         self._process = None
         if await self.machine.alive():
             await self.server.kill()
+
+    async def discard(self) -> None:
+        """Stop the server, and stop relying on its data."""
+        await self.interrupt()
+        self.needs_clone = True
+        self.caught_up = False
+        self.primary_epoch = 0
+        await self.kill()
 
     async def join(self, primary: _Member, *, retry: bool) -> None:
         """Bring the node into its role. Without `retry`, an error is raised if the server has not started."""
@@ -218,7 +227,10 @@ class _Member:
             self.stranded = False
             await self._outlast_pause()  # if started during a pause fault, the server would run unpaused
         await self.launch(primary.machine)
-        await self.reach(0)
+        position = await self.reach(0)
+        if self.is_restored:
+            self.log_start = position
+            self.is_restored = False
         if self is primary:
             await self.server.promote()
         else:
@@ -419,7 +431,7 @@ class ReplicaGroup:
     async def replace_data(self, node: str, replace: Callable[[], Awaitable[None]]) -> int:
         """Stop a server, await `replace`, start the server, and return its position.
 
-        If the node is the primary, all replicas are cloned from its new data.
+        If the node is the primary, a new epoch begins, and all replicas are cloned from the new data.
         """
         member = self._members[node]
         async with self._lock:
@@ -428,18 +440,23 @@ class ReplicaGroup:
             affected = list(self._members.values()) if node == self.primary else [member]
             try:
                 for outdated in affected:
-                    await outdated.interrupt()
-                    outdated.needs_clone = True
-                    outdated.caught_up = False
-                    outdated.primary_epoch = 0
-                    await outdated.kill()
-                await replace()
-                await _flush_replaced_data(member.machine)
-                member.needs_clone = False
+                    await outdated.discard()
+                await self._give_data(member, replace)
             finally:
                 self._join(*affected)
-        member.log_start = await member.reach(0)
-        return member.log_start
+        return await member.reach(0)
+
+    async def restore_cluster[T](self, restore: Callable[[], Awaitable[T]]) -> T:
+        """Await `restore`, which puts data on the blank disk of the node `primary`, and return its result.
+
+        All nodes must be down, also afterwards. The group flushes the restored disk. After the next calls of
+        `start`, that node is the primary of a new epoch, and the other nodes are cloned from it.
+        """
+        async with self._lock:
+            for member in self._members.values():
+                await member.close()
+                await member.discard()
+            return await self._give_data(self._members[self.primary], restore)
 
     async def disconnect(self) -> None:
         """End all background work."""
@@ -447,6 +464,16 @@ class ReplicaGroup:
             await together(map(_cancel, self._watchers))
         finally:
             await together(member.close() for member in self._members.values())
+
+    async def _give_data[T](self, member: _Member, replace: Callable[[], Awaitable[T]]) -> T:
+        """Await `replace`, after which a node needs no clone. If it is the primary, begin a new epoch."""
+        result = await replace()
+        await _flush_replaced_data(member.machine)
+        member.needs_clone = False
+        member.is_restored = True
+        if member is self._members[self.primary]:
+            self.epoch += 1
+        return result
 
     async def _clone(self, server: ReplicatedServer, primary: Machine) -> None:
         machine = server.machine

@@ -43,28 +43,40 @@ class ServiceAccount:
 
     async def run(self, *argv: str, stdin: str = "") -> str:
         """Run a command and return its output; raises NodeError if the command fails."""
-        return (await self._output(argv, stdin.encode())).decode(errors="replace").strip()
+        return (await self.output(*argv, stdin=stdin.encode())).decode(errors="replace").strip()
 
     async def errors_of(self, *argv: str) -> str:
         """Run a command that may fail, and return its standard error in English."""
         result = await self.machine.run(self.command("LC_ALL=C", *argv), timeout_s=COMMAND_S, env=self._env)
         return result.stderr.decode(errors="replace")
 
+    async def download(self, path: str, start: int = 0) -> bytes:
+        """Return the content of a file below `home`, from the offset `start`. Raises NodeError."""
+        content = bytearray()
+        read = ("dd", f"if={path}", f"bs={_PART_BYTES}", "iflag=fullblock,skip_bytes", "count=1")
+        while True:
+            part = await self.output(*read, f"skip={start + len(content)}")
+            content += part
+            if len(part) < _PART_BYTES:
+                return bytes(content)
+
+    async def upload(self, path: str, content: bytes) -> None:
+        """Write a file of any size below `home`, without flushing it."""
+        for start in range(0, len(content) or 1, _PART_BYTES):
+            write = ("dd", f"of={path}", "bs=1M", "oflag=seek_bytes", f"seek={start}")
+            await self.output(*write, stdin=content[start : start + _PART_BYTES])
+
     async def pack(self, path: str) -> bytes:
-        """Return a directory below `home` as an archive."""
-        await self.run("tar", "--create", "--use-compress-program=gzip -1", f"--file={_ARCHIVE}", path)
-        parts: list[bytes] = []
-        read = ("dd", f"if={_ARCHIVE}", f"bs={_PART_BYTES}", "iflag=fullblock", "count=1")
-        while part := await self._output((*read, f"skip={len(parts)}")):
-            parts.append(part)
-        await self.run("rm", _ARCHIVE)
-        return b"".join(parts)
+        """Return a file or a directory below `home` as a compressed tar file."""
+        file = f"{path}.tar.gz"
+        await self.run("tar", "--create", "--use-compress-program=gzip -1", f"--file={file}", path)
+        archive = await self.download(file)
+        await self.run("rm", file)
+        return archive
 
     async def unpack(self, archive: bytes) -> None:
-        """Extract an archive from `pack` into `home`, without flushing it."""
-        for start in range(0, len(archive), _PART_BYTES):
-            write = ("dd", f"of={_ARCHIVE}", "bs=1M", "oflag=seek_bytes", f"seek={start}")
-            await self._output(write, archive[start : start + _PART_BYTES])
+        """Extract a compressed tar file into `home`, without flushing it."""
+        await self.upload(_ARCHIVE, archive)
         await self.run("tar", "--extract", "--gzip", f"--file={_ARCHIVE}")
         await self.run("rm", _ARCHIVE)
 
@@ -95,7 +107,8 @@ class ServiceAccount:
         for name in names:
             await self.machine.find_processes(name, kill=True)
 
-    async def _output(self, argv: tuple[str, ...], stdin: bytes = b"") -> bytes:
+    async def output(self, *argv: str, stdin: bytes = b"") -> bytes:
+        """Like `run`, but with bytes. The input and the output must each be smaller than 4 MB."""
         result = await self.machine.run(self.command(*argv), stdin=stdin, timeout_s=COMMAND_S, env=self._env)
         if result.returncode != 0:
             lines = (result.stderr or result.stdout).decode(errors="replace").splitlines()

@@ -6,11 +6,12 @@ Each system class extends the previous one, and has one server object for each n
   themselves.
 - `OperatedSystem`, with `SqlServer`, leaves roles to `ReplicaGroup`, which is Acked's own failover manager. The
   group starts, fences, promotes and clones the servers, and counts the epochs.
-- `BackedUpSystem`, with `BackedUpServer`, adds maintenance operations. `operations` names the methods that the
+- `BackedUpSystem`, with `BackedUpServer`, adds backups and restores. `operations` names the methods that the
   fault `operate` may call, and their effects. Each method returns a description of what it observed.
 """
 
 import abc
+import asyncio
 from collections.abc import Collection, Mapping
 from functools import partial
 from typing import Annotated, Literal, Protocol
@@ -29,6 +30,9 @@ from nodes.systems.sql.statements import Dialect
 from nodes.systems.sql.user_sql import SqlProgram, SqlProgramClient
 
 FailoverKind = Annotated[Literal["manual", "automatic"], Meta(description="who replaces a failed primary")]
+
+_BACKUP = "backup"
+"""The name of a backup in a server's home directory, on its way to or from Acked's host."""
 
 
 class SqlSettings:
@@ -226,27 +230,76 @@ class OperatedSystem[ServerT: SqlServer](
         await super().disconnect()
 
 
-class BackedUpSystem[BackedUpT: BackedUpServer](OperatedSystem[BackedUpT]):
+class BackedUpSystem[BackedUpT: BackedUpServer](OperatedSystem[BackedUpT], api.Backups):
     """An `OperatedSystem` whose nodes can also be backed up, restored and cloned."""
 
     operations = BACKUP_OPERATIONS
 
-    async def back_up(self, node: str) -> str:
-        """Take a backup of the primary, and keep it on `node`."""
-        primary = self._servers[self._group.primary]
-        await self._servers[node].back_up(primary.machine, "backup")
-        return f"took a backup of {primary.machine.name}, which is now at log position {await primary.position()}"
+    def __init__(self, config: api.SystemConfig) -> None:
+        super().__init__(config)
+        self._backup_of: dict[str, bytes] = {}
+        """The backup that `back_up` has taken for each node."""
+        self._backing_up = {node: asyncio.Lock() for node in config.nodes}
 
-    async def restore_backup(self, node: str) -> Mapping[str, str]:
-        """Restart `node` from its backup. If the node is the primary, the replicas are cloned from it."""
+    async def _recover(self, server: BackedUpT, name: str) -> api.Restore:
+        """Make the backup `name` the data of a stopped server, replay the archived log, and stop the server.
+
+        The server then starts as the primary. Raises the errors of `Backups.restore_cluster`.
+        """
+        await server.restore(name)
+        return api.Restore(by="the server's own backup tool")
+
+    async def take_backup(self, node: str) -> bytes:
         server = self._servers[node]
-        if not await server.account.has("backup"):
+        async with self._backing_up[node]:
+            await server.account.run("rm", "-rf", _BACKUP)
+            await server.back_up(server.machine, _BACKUP)
+            backup = await server.account.pack(_BACKUP)
+            await server.account.run("rm", "-rf", _BACKUP)
+        return backup
+
+    async def restore_cluster(self, backup: bytes) -> api.Restore:
+        async def restore() -> api.Restore:
+            server = await self._upload_backup(self._group.primary, backup)
+            return await self._recover(server, _BACKUP)
+
+        return await self._group.restore_cluster(restore)
+
+    async def back_up(self, node: str) -> tuple[api.Evidence, ...]:
+        """Take a backup of the primary, from which `restore_backup` can later restore `node`."""
+        primary = self._group.primary
+        backup = await self.take_backup(primary)
+        self._backup_of[node] = backup
+        self.latest_backup = backup
+        what = f"{node}: took a backup of {primary}, which has {len(backup):,} bytes"
+        return (api.Evidence(what=what, shown=True, node=primary, backed_up=True),)
+
+    async def restore_backup(self, node: str) -> tuple[api.Evidence, ...]:
+        """Restart `node` from its backup. A primary also replays the archived log, and its replicas are cloned."""
+        backup = self._backup_of.get(node)
+        if backup is None:
             raise api.OperationFailed("there is no backup: call back_up first")
-        position = await self._group.replace_data(node, lambda: server.restore("backup"))
-        nodes = self._servers if node == self._group.primary else ()
-        outcomes = dict.fromkeys(nodes, f"discarded its data, to be cloned from {node}")
-        outcomes[node] = f"restarted from its backup, and is at log position {position}"
-        return outcomes
+        is_primary = node == self._group.primary
+        restore = None
+
+        async def replace_data() -> None:
+            nonlocal restore
+            server = await self._upload_backup(node, backup)
+            if is_primary:
+                restore = await self._recover(server, _BACKUP)
+            else:
+                await server.restore(_BACKUP)
+
+        position = await self._group.replace_data(node, replace_data)
+        what = f"{node}: restarted from its backup, and is at log position {position}"
+        if backup is not self.latest_backup:  # an older backup may lack writes that the checker would require
+            restore = None
+        evidence = [api.Evidence(what=what, shown=True, node=node, restore=restore)]
+        for other in self._servers:
+            if is_primary and other != node:
+                what = f"{other}: discarded its data, to be cloned from {node}"
+                evidence.append(api.Evidence(what=what, shown=True, node=other))
+        return tuple(evidence)
 
     async def reclone(self, node: str) -> str:
         """Replace the data of a replica by a fresh copy of the primary's data."""
@@ -257,3 +310,11 @@ class BackedUpSystem[BackedUpT: BackedUpServer](OperatedSystem[BackedUpT]):
 
         position = await self._group.replace_data(node, lambda: BackedUpServer.clone(server, primary.machine))
         return f"restarted from a clone of {primary.machine.name}, and is at log position {position}"
+
+    async def _upload_backup(self, node: str, backup: bytes) -> BackedUpT:
+        """Copy a backup to a node, and return the node's server."""
+        server = self._servers[node]
+        await server.account.make_home()
+        await server.account.run("rm", "-rf", _BACKUP)
+        await server.account.unpack(backup)
+        return server

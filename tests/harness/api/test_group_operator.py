@@ -247,3 +247,24 @@ async def test_replaced_data_is_flushed_before_the_server_starts(group, n1, n2, 
 
     await group.replace_data("n1", restore)
     assert n1.flushed_log == 3
+
+
+@functools.partial(on_group, failover=api.Failover.AUTOMATIC)
+async def test_a_restored_node_is_the_primary_of_a_new_epoch_and_the_others_are_its_clones(group, n1, n2, n3):
+    for server in (n1, n2, n3):
+        await server.kill()
+        server.disk = False
+        server.log = 0
+
+    async def restore():
+        n1.log = 5
+        n1.disk = True
+        return "restored"
+
+    assert await group.restore_cluster(restore) == "restored"
+    assert n1.flushed_log == 5
+    for node in reversed(NODES):
+        await group.start(node)
+    await settle(group)
+    assert (group.primary, group.epoch, n1.writable) == ("n1", 2, True)
+    assert [(server.clones, server.log) for server in (n1, n2, n3)] == [(0, 5), (1, 5), (1, 5)]

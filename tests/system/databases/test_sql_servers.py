@@ -117,7 +117,7 @@ async def restore_clone_and_promote(system, cluster):
         await system.restore_backup("n1")
     await system.back_up("n1")
     await call(system, "append", "key", 2)
-    assert set(await system.restore_backup("n1")) == set(cluster.machines)
+    assert {evidence.node for evidence in await system.restore_backup("n1")} == set(cluster.machines)
     await joined(system, "n1", Role.PRIMARY, [1])
     await joined(system, "n2", Role.REPLICA, [1])
 

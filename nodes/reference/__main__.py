@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from nodes.reference.host import ThreadedHost
+from nodes.reference.restore import restore_node
 from nodes.reference.server import Exit, run_node
 from nodes.reference.settings import parser, settings_from
 from nodes.reference.wire import PASSWORD_VARIABLE
@@ -36,6 +37,8 @@ def main() -> int:
     gc.set_threshold(20_000, 50, 100)
     gc.enable()
     host = ThreadedHost(_report if options.events else _event_logger(settings.name))
+    if options.restore:
+        return restore_node(settings, directory, host, Path(options.restore), options.above_epoch)
     return _run(run_node(settings, directory, host))
 
 

@@ -138,6 +138,15 @@ class StoreClient:
         """Return the node's role and progress."""
         return await self.ask({"op": "status"})
 
+    async def backup(self) -> bytes:
+        """Return a backup of the node that `only` names. The timeout applies to each part."""
+        answer = await self.ask({"op": "backup"})
+        data = bytearray(answer["value"].encode())
+        while not answer["end"]:
+            answer = await self.ask({"op": "backup", "checksum": answer["checksum"], "offset": len(data)})
+            data += answer["value"].encode()
+        return bytes(data)
+
     async def write(self, body: dict[str, Any]) -> dict[str, Any]:
         """Execute a write command. The commands are defined in `nodes.reference.state`."""
         if self._name is None:

@@ -77,6 +77,8 @@ class NodeCore:
         self.delayed: deque[tuple[int, int]] = deque()
         """The commit indexes that a replica will apply after its configured delay, as (due time, index)."""
         self.due_commit = self.commit
+        self.backup = ""
+        """The backup that a client is fetching in parts, if any."""
         self.vouches = recovered.vouches or settings.mode is not Mode.SEMI_SYNC_MEMORY
         if recovered.meta.record is None:  # a blank node has never acknowledged anything
             self.vouch()

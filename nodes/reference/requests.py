@@ -7,6 +7,7 @@ reason, and `sure` is true if the operation definitely did not and will not happ
 from typing import Any
 
 from nodes.reference import messages as ms
+from nodes.reference.backup import CHECKSUM_CHARS, Backup
 from nodes.reference.core import BecomeCandidate, BecomePrimary, NodeCore, NodeRole, RoleChange
 from nodes.reference.primary import Primary
 from nodes.reference.replica import Replica
@@ -37,6 +38,8 @@ def serve(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now
                 core.reply(number, _peek(core, body.get("keys")))
             case "status":
                 core.reply(number, status(core, role, now))
+            case "backup":
+                core.reply(number, _backup_part(core, body.get("checksum", ""), body.get("offset", 0)))
             case "bootstrap" | "promote" if core.stopping:
                 raise _Refusal("this node is shutting down")
             case "switchover":
@@ -148,6 +151,31 @@ def _peek(core: NodeCore, keys: Any) -> dict[str, Any]:
     if core.reloading:
         raise _Refusal("this node is loading a snapshot")
     return {"ok": True, "value": [core.state.get(key) for key in keys], "node": core.name}
+
+
+def _backup_part(core: NodeCore, checksum: Any, offset: Any) -> dict[str, Any]:
+    """Begin a backup if `offset` is 0. Otherwise continue the backup that begins with `checksum`."""
+    if not isinstance(checksum, str) or not isinstance(offset, int) or offset < 0:
+        raise _Refusal("checksum must be a string, and offset must not be negative")
+    if offset == 0:
+        core.backup = _new_backup(core).encode()
+    elif not checksum or not core.backup.startswith(checksum):
+        raise _Refusal("the backup was interrupted by a restart or by another backup")
+    stop = offset + core.settings.part_bytes
+    is_last = stop >= len(core.backup)
+    answer = {"ok": True, "value": core.backup[offset:stop], "end": is_last, "node": core.name}
+    answer["checksum"] = core.backup[:CHECKSUM_CHARS]
+    if is_last:
+        core.backup = ""
+    return answer
+
+
+def _new_backup(core: NodeCore) -> Backup:
+    if core.reloading or not core.applied:
+        raise _Refusal("this node has no data to back up yet")
+    index = core.applied
+    history = core.log.ranges_between(1, index)
+    return Backup(source=core.meta.identity, index=index, history=history, rows=list(core.state.rows()))
 
 
 def _bootstrap(core: NodeCore) -> BecomePrimary:

@@ -249,6 +249,18 @@ def parser() -> argparse.ArgumentParser:
         action="store_true",
         help="rename the data directory and start with an empty one; the node cannot vote until it has caught up",
     )
+    options.add_argument(
+        "--restore",
+        metavar="FILE",
+        help="create the data directory from this backup, and exit; do this on every member",
+    )
+    options.add_argument(
+        "--above-epoch",
+        type=int,
+        default=0,
+        metavar="N",
+        help="with --restore: an epoch that the old cluster has not exceeded; use the same on every member",
+    )
     return options
 
 

@@ -139,6 +139,10 @@ class KeyValueState:
     def freeze(self) -> Iterator[list[Any]]:
         """Return the rows of a snapshot of the current state. Until `thaw`, values are copied on write."""
         self._copied = set()
+        return self.rows()
+
+    def rows(self) -> Iterator[list[Any]]:
+        """Return the rows of the current state. Unless it is frozen, read them all before it changes."""
         return _rows(dict(self.values), dict(self._sessions))
 
     def thaw(self) -> None:

@@ -9,7 +9,8 @@ scenario's faults. `wanted.faults` is empty unless the user has named the faults
 fuzzer generates it only with manual failover.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+import contextlib
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -33,19 +34,22 @@ from harness.api.events import (
     Truncated,
     Waiting,
 )
+from harness.api.machine import Process
 from harness.api.planning import KnownBadConfiguration, Setup, SetupConstraints
 from harness.api.protocol import ProtocolSimulator
 from harness.api.servers import password_variable
+from harness.files.scratch import Scratch
 from harness.randomness import Draws
 from harness.tasks import polls
 from nodes.reference import bugs
 from nodes.reference.client import Address, NodeConnection, RefusedError, StoreClient, UnknownError
-from nodes.reference.settings import NUMBERS, Member, default_of, settings_from
+from nodes.reference.settings import NUMBERS, ROUND, Member, default_of, settings_from
 from nodes.reference.triggers import TRIGGERS
 from nodes.source_code import load
 from nodes.systems import own_code, planting
 from nodes.systems.own_code import ConnectionPool
 lazy from nodes.protocol_sim.search import StoreSimulator
+lazy from nodes.reference.server import Exit
 
 _TIMEOUTS_MS = ((250, 300), (700, 710), (1400, 1500))
 """Choices for (lease, election timeout)."""
@@ -169,6 +173,10 @@ FORM_S = 120.0
 """How long the first node may take to answer. Python starts slowly on a busy or emulated processor."""
 ANSWER_S = 1.0
 """How long a node may take to answer a status request."""
+_BACKUP_PART_S = 10.0
+"""How long a node may take to answer a request for a part of a backup."""
+_UNSEEN_ROUNDS = 1000
+"""A restore skips this many rounds of elections, because some may have followed the last status request."""
 
 _RANGES = {
     "k": (1, 99),
@@ -244,6 +252,7 @@ class ReferenceSystem(
     api.ManualFailover,
     api.LogComparison,
     api.Switchover,
+    api.Backups,
     api.ClientRouting,
     api.NodeEvents,
     api.Diagnostics,
@@ -300,8 +309,11 @@ class ReferenceSystem(
             self.name += f" with the planted bug {options.bug}"
         self._data = config.nodes[:-1] if options.failover is Failover.WITNESS else config.nodes
         self._addresses: dict[str, Address] = {}
+        self._machines: Mapping[str, api.Machine] = {}
         self._password = ""
         self._connections = ConnectionPool()
+        self._highest_epoch = 0
+        """The highest epoch in any node's status."""
         members = [
             Member(name=name, host="-", port=self.ports["store"], witness=name not in self._data)
             for name in config.nodes
@@ -339,15 +351,14 @@ class ReferenceSystem(
         return ("store",)
 
     async def setup(self, cluster: api.Cluster) -> None:
+        self._machines = cluster.machines
         self._addresses = {
             name: (machine.address, self.ports["store"]) for name, machine in cluster.machines.items()
         }
         await own_code.install(cluster, self._code(), ["nodes/reference"])
 
     async def start(self, machine: api.Machine) -> None:
-        argv, env = own_code.command(machine, self._code(), self.simulated_program)
-        env |= password_variable(self._password)
-        await machine.start("store", [*argv, *self._arguments(machine)], env=env)
+        await self._launch(machine, "store")
 
     async def form(self) -> None:
         """Bootstrap the cluster with the first node as its primary."""
@@ -385,6 +396,21 @@ class ReferenceSystem(
             raise api.OperationFailed(f"{node} follows no primary")
         longest_s = max((timeout.seconds for timeout in self.timeouts), default=0)
         await self._send_command(primary, {"op": "switchover", "to": node}, longest_s + ANSWER_S)
+
+    async def take_backup(self, node: str) -> bytes:
+        client = StoreClient(self._addresses, only=node, timeout_s=_BACKUP_PART_S, password=self._password)
+        async with _operating(client, f"{node}: backup"):
+            return await client.backup()
+
+    async def restore_cluster(self, backup: bytes) -> api.Restore:
+        above_epoch = self._highest_epoch + _UNSEEN_ROUNDS * ROUND
+        with Scratch() as directory:
+            file = directory / "backup"
+            file.write_bytes(backup)
+            await api.together(
+                self._restore(machine, file, above_epoch) for machine in self._machines.values()
+            )
+        return api.Restore(by="the store's option --restore")
 
     async def compare(self, one: str, other: str) -> int:
         """Compare the ends of two logs as an election does: by the epoch of the last entry, then by length."""
@@ -424,6 +450,22 @@ class ReferenceSystem(
         """Return the directory in which the store saves the log entries that it has truncated."""
         return (f"{machine.directory}/store/cut",)
 
+    async def _launch(self, machine: api.Machine, name: str, *more_arguments: str) -> Process:
+        argv, env = own_code.command(machine, self._code(), self.simulated_program)
+        env |= password_variable(self._password)
+        return await machine.start(name, [*argv, *self._arguments(machine), *more_arguments], env=env)
+
+    async def _restore(self, machine: api.Machine, backup: Path, above_epoch: int) -> None:
+        """Restore one node. The tool is a supervised process, because a simulated machine runs no commands."""
+        copy = f"{machine.directory}/backup"
+        await machine.put(backup, copy)
+        tool = await self._launch(machine, "restore", "--restore", copy, "--above-epoch", str(above_epoch))
+        status = await tool.wait()
+        if status == Exit.DAMAGED:
+            raise api.OperationFailed(f"{machine.name}: the backup is incomplete or damaged")
+        if status:
+            raise NodeError(f"{machine.name}: the restore ended with status {status}")
+
     def _timeouts(self) -> tuple[api.Timeout, ...]:
         """Return the store's timeouts. An isolated primary steps down after `lease_ms + election_ms`."""
         lease, election, *others = (
@@ -458,17 +500,13 @@ class ReferenceSystem(
                 raise UnknownError(answer.get("error"))
         except (OSError, TimeoutError, UnknownError) as error:
             raise NodeError(f"{node}: status: {str(error) or type(error).__name__}") from error
+        self._highest_epoch = max(self._highest_epoch, answer["epoch"])
         return answer
 
     async def _send_command(self, node: str, body: dict[str, Any], timeout_s: float) -> None:
         client = StoreClient(self._addresses, only=node, timeout_s=timeout_s, password=self._password)
-        try:
+        async with _operating(client, f"{node}: {body['op']}"):
             await client.ask(body)
-        except Exception as error:
-            kind = api.OperationFailed if isinstance(error, RefusedError) else NodeError
-            raise kind(f"{node}: {body['op']}: {str(error) or type(error).__name__}") from error
-        finally:
-            await client.close()
 
     def _arguments(self, machine: api.Machine) -> list[str]:
         options = ["--name", machine.name, "--data", f"{machine.directory}/store", "--events"]
@@ -543,6 +581,18 @@ class ReferenceClient:
             offset=answer.get("offset"),
             degraded=answer.get("degraded", False),
         )
+
+
+@contextlib.asynccontextmanager
+async def _operating(client: StoreClient, what: str) -> AsyncIterator[None]:
+    """Translate the errors of an operator's requests, and close the client afterward."""
+    try:
+        yield
+    except Exception as error:
+        kind = api.OperationFailed if isinstance(error, RefusedError) else NodeError
+        raise kind(f"{what}: {str(error) or type(error).__name__}") from error
+    finally:
+        await client.close()
 
 
 def _counts_in_election(answer: Mapping[str, Any]) -> bool:

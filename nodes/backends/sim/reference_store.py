@@ -12,7 +12,7 @@ entries durable, and they must not be reported as stored.
 """
 
 import json
-from argparse import ArgumentParser
+from argparse import ArgumentParser, Namespace
 from collections.abc import Callable, Sequence
 from functools import cache, lru_cache, partial
 from pathlib import Path
@@ -31,9 +31,16 @@ from nodes.source_code import OWN_CODE, load
 async def run(process: SimulatedProcess, argv: Sequence[str]) -> int:
     """Run a node with the options of `python -m nodes.reference`, loading the store's code from PYTHONPATH."""
     code = process.env.get("PYTHONPATH", OWN_CODE).partition(":")[0]
-    settings, directory = _parse(code, tuple(argv))
+    settings, options = _parse(code, tuple(argv))
+    directory = Path(options.data)
+    status: int
+    if options.restore:
+        process.kernel.disk.watcher = None  # as on a real machine, the tool reports no entries as stored
+        restore_node = load(code, "restore").restore_node
+        status = restore_node(settings, directory, process, Path(options.restore), options.above_epoch)
+        return status
     _watch_log(process)
-    status: int = await load(code, "server").run_node(settings, directory, process, partial(_attach, process))
+    status = await load(code, "server").run_node(settings, directory, process, partial(_attach, process))
     return status
 
 
@@ -51,9 +58,9 @@ def _watch_log(process: SimulatedProcess) -> None:
 
 
 @lru_cache(maxsize=256)
-def _parse(code: str, argv: tuple[str, ...]) -> tuple[Any, Path]:
+def _parse(code: str, argv: tuple[str, ...]) -> tuple[Any, Namespace]:
     parsed = _parser(code).parse_args(argv)
-    return load(code, "settings").settings_from(vars(parsed)), Path(parsed.data)
+    return load(code, "settings").settings_from(vars(parsed)), parsed
 
 
 @cache

@@ -362,6 +362,17 @@ galera-state-transfer-unflushed:
   cause: Galera does not flush the files of an rsync state transfer, so the joiner cannot start after a power cut.
   fix: Run `sync` on the joiner after the transfer, as Acked does after the setup of its other scenarios.
 
+galera-own-address-from-a-peer:
+  systems: [galera]
+  seen_in: MariaDB 10.11.19 with Galera 4.23
+  events:
+    - faults: [kill, power-cut, disk-loss]
+    - log: Trying to add self addr \S+ to addr list
+  last_line: 'wsrep::connect\(.* failed: 7'
+  cause: A node restarted while a peer still announced its address under its former identity. If gmcast.listen_addr is that
+    address, as in Acked's setup, Galera then exits.
+  fix: Let a supervisor such as systemd restart the server.
+
 garage-metadata-unflushed:
   systems: [garage]
   seen_in: Garage 2.2.0

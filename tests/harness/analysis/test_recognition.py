@@ -435,3 +435,17 @@ def test_a_write_precedes_a_power_cut_until_that_has_taken_effect(tmp_path, lost
     events = (FLUSH, "n1 Severe unrecoverable error, from thread : SyncThread:1", CUT)
     issue = recognize(tmp_path, events, replace(LOSS, lost=lost), "zookeeper", {"forceSync": "yes"})
     assert bool(issue) is matches
+
+
+@pytest.mark.parametrize(
+    ("error", "matches"),
+    [
+        ("131: Trying to add self addr tcp://10.77.0.2:4567 to addr list (FATAL)", True),
+        ("110: failed to reach primary view", False),
+    ],
+)
+def test_galera_fails_to_connect_for_a_known_reason_only_if_it_met_its_own_address(tmp_path, error, matches):
+    events = (CUT, f"n1 [ERROR] WSREP: failed to open gcomm backend connection: {error}")
+    last_line = "[ERROR] WSREP: wsrep::connect(gcomm://10.77.0.1:4567,10.77.0.2:4567) failed: 7"
+    name = recognize(tmp_path, events, system="galera", **ended("n1", 12, last_line, "unexplained-exit"))
+    assert (name == "galera-own-address-from-a-peer") is matches

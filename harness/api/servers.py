@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import PurePosixPath
-from typing import Annotated, Any
+from typing import Annotated, Any, Protocol
 
 from msgspec import Meta
 
@@ -22,6 +22,9 @@ ANSWER_S = 2.0
 
 WAIT_S = 20.0
 """How long to wait for an administrative command to take effect."""
+
+_PART_BYTES = 2 << 20
+"""How much of a file one command transfers. Over SSH, its input and its output are limited to 4 MB."""
 
 Parameter = str | int | float
 
@@ -122,6 +125,30 @@ async def output_of(machine: Machine, *argv: str, stdin: bytes = b"") -> bytes:
         reason = " ".join(result.stderr.decode(errors="replace").split()) or f"status {result.returncode}"
         raise NodeError(f"{machine.name}: {argv[0]} failed: {reason}")
     return result.stdout
+
+
+class RunsCommand(Protocol):
+    """A function that runs a command on a machine and returns its output, like `partial(output_of, machine)`."""
+
+    async def __call__(self, *argv: str, stdin: bytes = b"") -> bytes: ...
+
+
+async def download(run: RunsCommand, path: str, start: int = 0) -> bytes:
+    """Return the content of a file of any size on a machine, from the offset `start`. Raises NodeError."""
+    content = bytearray()
+    read = ("dd", f"if={path}", f"bs={_PART_BYTES}", "iflag=fullblock,skip_bytes", "count=1")
+    while True:
+        part = await run(*read, f"skip={start + len(content)}")
+        content += part
+        if len(part) < _PART_BYTES:
+            return bytes(content)
+
+
+async def upload(run: RunsCommand, path: str, content: bytes) -> None:
+    """Write a file of any size on a machine, without flushing it. Raises NodeError."""
+    for start in range(0, len(content) or 1, _PART_BYTES):
+        write = ("dd", f"of={path}", "bs=1M", "oflag=seek_bytes", f"seek={start}")
+        await run(*write, stdin=content[start : start + _PART_BYTES])
 
 
 def password_variable(password: str) -> dict[str, str]:

@@ -2,11 +2,15 @@
 
 Acked's workload appends integers to named lists. Each element is stored as a separate etcd key, `LIST/ELEMENT`,
 and the revisions of those keys give the order of the list.
+
+A restore follows the manual's page "Disaster recovery". It creates a new cluster with a new token, which keeps
+the restored members from talking to those of the old cluster.
 """
 
 import base64
 import contextlib
 from collections.abc import Collection, Mapping, Sequence
+from pathlib import PurePosixPath
 from typing import Annotated, Any, Literal
 
 import aiohttp
@@ -18,13 +22,15 @@ from harness.api.servers import (
     cannot_connect,
     describe_given,
     endpoint,
+    output_of,
     server_parameters,
     server_timeout,
     until,
 )
-from nodes.systems import known_bad
+from harness.api.system import database_pids
+from nodes.systems import file_backups, known_bad
 from nodes.systems.configuration import is_on
-from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
+from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild, how_to_install
 
 _RESERVED = ("name", "data-dir", "listen-client-urls", "listen-peer-urls", "initial-cluster", "config-file")
 _DEFAULTS = {"unsafe-no-fsync": "false", "election-timeout": 1000, "heartbeat-interval": 100}
@@ -39,6 +45,12 @@ _PADDING_BYTES = 350_000
 _PADDINGS_PER_CALL = 40
 _MOST_PADDINGS = 400
 """This many entries fill two log files. More could fill the disk if the user's settings retain the files."""
+
+_REFUSALS = ("etcdserver: unhealthy cluster", "not enough started members")
+"""The errors with which etcd refuses a change of members before it proposes it. A timeout has the same code."""
+
+_BAD_SNAPSHOT = ("expected sha256", "snapshot missing hash", "invalid database", "checksum error")
+"""The errors with which `snapshot restore` rejects a file."""
 
 
 class EtcdClient:
@@ -128,7 +140,7 @@ _BACKGROUND_WORK = {
 """Release 3.4 logs plain text by default, and later releases log JSON."""
 
 
-class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
+class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backups, api.Membership):
     """An etcd cluster. Acked makes the first node the initial leader, and spreads the clients over all members."""
 
     name = "etcd"
@@ -140,11 +152,16 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
     )
     background_work = _BACKGROUND_WORK
     background_operations = ("compact", "defragment", "fill_log")
-    operations: Mapping[str, Collection[api.Effect] | None] = dict.fromkeys(background_operations, ())
+    operations: Mapping[str, Collection[api.Effect] | None] = {
+        **dict.fromkeys(background_operations, ()),
+        "back_up": (),
+        "restore_backup": (api.Effect.DISK_LOST,),
+    }
     key_bytes = 1500
     disk_mb = 512  # etcd keeps five log files of 64 MB, and allocates a sixth in advance
     switchover_by = "etcd's move-leader"
     modes = (api.Mode.QUORUM,)
+    intended_exits = ("the member has been permanently removed from the cluster",)
     corruption_messages = (
         r"wal(pb)?: crc mismatch",
         "found data inconsistency with peers",
@@ -163,6 +180,12 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
         self.timeouts = (election, api.Timeout("the longest random election timeout", 2 * election.seconds))
         self._formed = False
         self._paddings = 0
+        self._admitted: dict[str, Sequence[str]] = {}
+        """For each node that was added and has not started since, the members of its cluster."""
+        self._epochs = file_backups.Epochs()
+        self._restores = dict.fromkeys(config.nodes, 0)
+        """The number in the token with which each node was last restored."""
+        self._operators_backup: bytes | None = None
 
     def contract(self) -> api.Contract:
         """Return etcd's guarantees: writes are on the disks of a majority, and reads are linearizable."""
@@ -173,28 +196,29 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
     async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         return describe_given(self._parameters, presets={}, defaults=_DEFAULTS)
 
+    async def setup(self, cluster: api.Cluster) -> None:
+        await super().setup(cluster)
+        if self.backups_planned:
+            await api.together(self._tool(machine, "etcdctl") for machine in cluster.machines.values())
+
     async def start(self, machine: api.Machine) -> None:
         """Start a member. A node with an empty disk joins as a new member, if the other members have a quorum."""
-        data = f"{machine.directory}/etcd"
-        if self._formed and not await machine.exists(f"{data}/member/wal"):
-            await until(f"the cluster to admit {machine.name}", lambda: self._replace_member(machine))
+        is_admitted = not self._formed or machine.name in self._admitted
+        if not is_admitted and not await machine.exists(f"{_data_directory(machine)}/member/wal"):
+            await until(f"the cluster to admit {machine.name}", lambda: self.add_member(machine.name))
             self.report_repair(
                 machine.name, "removed the member and added it again, because its log was missing"
             )
-        members = (f"{node}={_url(peer, self.ports['peer'])}" for node, peer in self.machines.items())
+        members = self._admitted.pop(machine.name, self.config.nodes)
         flags = {
-            "name": machine.name,
-            "data-dir": data,
+            **self._identity(machine, members),
             "listen-client-urls": _url(machine, self.ports["client"]),
             "advertise-client-urls": _url(machine, self.ports["client"]),
             "listen-peer-urls": _url(machine, self.ports["peer"]),
-            "initial-advertise-peer-urls": _url(machine, self.ports["peer"]),
-            "initial-cluster": ",".join(members),
             "initial-cluster-state": "existing" if self._formed else "new",
             **self._parameters,
         }
-        arguments = (f"--{name}={value}" for name, value in flags.items())
-        await machine.start("etcd", [self._build.current(machine, "etcd"), *arguments])
+        await machine.start("etcd", [self._build.current(machine, "etcd"), *_arguments(flags)])
 
     async def form(self) -> None:
         await until("a leader", self._lead_first, timeout_s=None)
@@ -215,7 +239,7 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
             role = api.Role.REPLICA
         return api.NodeStatus(
             role=role,
-            epoch=int(answer.get("raftTerm", 0)),
+            epoch=self._epochs.convert(answer["header"]["cluster_id"], int(answer.get("raftTerm", 0))),
             applied=int(answer.get("raftAppliedIndex", 0)),
             note="; ".join(answer.get("errors", ())),
         )
@@ -257,6 +281,67 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
 
     switch_over = promote
 
+    async def remove_member(self, node: str) -> str:
+        """Remove a member through another one. If its server learns of the removal, it exits by itself."""
+        try:
+            through = await self._current_peer(node)
+            members = self._by_node(await self._ask(through, "cluster/member/list"))
+        except api.NodeError as error:
+            raise api.OperationFailed(str(error)) from error
+        if node in members:
+            try:
+                await self._ask(through, "cluster/member/remove", ID=members.pop(node))
+            except api.NodeError as error:
+                if any(refusal in str(error) for refusal in _REFUSALS):
+                    raise api.OperationFailed(str(error)) from error
+                raise
+        return f"the members are {', '.join(members)}"
+
+    async def add_member(self, node: str) -> str:
+        """Add a member with a new id, in place of any that an earlier attempt or a restore has left."""
+        self._admitted.pop(node, None)
+        leader = self.machines[await self._leader()]
+        answer = await replace_member(
+            self.machines[node], leader, client_port=self.ports["client"], peer_port=self.ports["peer"]
+        )
+        self._admitted[node] = tuple(self._by_node(answer))
+        return f"the members are {', '.join(self._admitted[node])}"
+
+    async def take_backup(self, node: str) -> bytes:
+        """Run `etcdctl snapshot save`, after the member has applied all writes that have been acknowledged."""
+        machine = self.machines[node]
+        etcdctl = await self._tool(machine, "etcdctl")
+        endpoints = f"--endpoints={_url(machine, self.ports['client'])}"
+        # Even the leader may apply a write only after a follower has acknowledged it.
+        await self._catch_up(node)
+        return await file_backups.take(machine, lambda path: [etcdctl, endpoints, "snapshot", "save", path])
+
+    async def restore_cluster(self, backup: bytes) -> api.Restore:
+        return api.Restore(by=await self._restore(self.config.nodes, backup))
+
+    async def back_up(self, node: str) -> str:
+        """Save a snapshot of `node` for `restore_backup`."""
+        try:
+            self._operators_backup = await self.take_backup(node)
+        except api.NodeError as error:
+            raise api.OperationFailed(str(error)) from error
+        return f"saved a snapshot, which has {len(self._operators_backup):,} bytes after compression"
+
+    async def restore_backup(self, node: str) -> str:
+        """Restart `node` from the last snapshot. It can then only join members that were restored in this way."""
+        machine = self.machines[node]
+        if self._operators_backup is None:
+            raise api.OperationFailed("there is no backup: call back_up first")
+        if not await database_pids(self, machine, kill=True):
+            raise api.OperationFailed(f"{node} is down")
+        await output_of(machine, "rm", "-rf", _data_directory(machine))
+        try:
+            by = await self._restore((node,), self._operators_backup)
+        except api.OperationFailed as error:  # that error would mean that the node still has its data
+            raise api.NodeError(str(error)) from error
+        await self.start(machine)
+        return f"restarted after {by}, as a member of a new cluster"
+
     async def compact(self, node: str) -> str:
         """Make all members discard the revisions before the current one of `node`."""
         revision = _revision(await self._ask(node, "maintenance/status"))
@@ -272,7 +357,7 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
         """Add large entries that change no key to the log, because etcd rotates its log only after 64 MB."""
         if self._paddings >= _MOST_PADDINGS:
             raise api.OperationFailed(f"Acked adds at most {_MOST_PADDINGS} such entries in a run")
-        await self._ask(node, "kv/range", key=_encoded("padding"))  # fails unless the cluster can commit
+        await self._catch_up(node)  # fails unless the cluster can commit
         # The transaction has no condition, so its branch `failure` is logged but never executed.
         put = {"key": _encoded("padding"), "value": _encoded("x" * _PADDING_BYTES)}
         for _ in range(_PADDINGS_PER_CALL):
@@ -298,10 +383,69 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
                     return node
         raise api.NodeError("no member is the leader")
 
-    async def _replace_member(self, machine: api.Machine) -> bool:
-        leader = self.machines[await self._leader()]
-        await replace_member(machine, leader, client_port=self.ports["client"], peer_port=self.ports["peer"])
-        return True
+    async def _catch_up(self, node: str) -> None:
+        """Make a linearizable read, for which the member needs a quorum and applies all committed entries."""
+        await self._ask(node, "kv/range", key=_encoded("padding"))
+
+    async def _current_peer(self, node: str) -> str:
+        """Return another member that has applied all committed changes of members. Raises NodeError."""
+        for peer in self.config.nodes:
+            if peer != node:
+                with contextlib.suppress(api.NodeError):
+                    await self._catch_up(peer)
+                    return peer
+        raise api.NodeError("no other member has a quorum")
+
+    def _by_node(self, answer: Mapping[str, Any]) -> dict[str, str]:
+        """Return the id of each member in an answer. A member has no name until it has started."""
+        ids = {member["peerURLs"][0]: member["ID"] for member in answer["members"]}
+        return {node: ids[url] for node in self.config.nodes if (url := self._peer_url(node)) in ids}
+
+    def _peer_url(self, node: str) -> str:
+        return _url(self.machines[node], self.ports["peer"])
+
+    def _identity(self, machine: api.Machine, members: Sequence[str]) -> dict[str, str]:
+        """Return the flags that the server and `snapshot restore` have in common."""
+        return {
+            "name": machine.name,
+            "data-dir": _data_directory(machine),
+            "initial-advertise-peer-urls": self._peer_url(machine.name),
+            "initial-cluster": ",".join(f"{node}={self._peer_url(node)}" for node in members),
+        }
+
+    async def _restore(self, nodes: Sequence[str], backup: bytes) -> str:
+        """Restore stopped nodes without data as members of one new cluster, and return the tool's name."""
+        number = 1 + max(self._restores[node] for node in nodes)
+        self._restores |= dict.fromkeys(nodes, number)
+
+        async def restore(machine: api.Machine) -> str:
+            # Release 3.5 has moved the command to etcdutl, and 3.6 has removed it from etcdctl.
+            tool = await self._tool(machine, "etcdutl", "etcdctl")
+            flags = {
+                **self._identity(machine, self.config.nodes),
+                "initial-cluster-token": f"restore-{number}",
+            }
+            await file_backups.restore(
+                machine,
+                backup,
+                lambda path: [tool, "snapshot", "restore", path, *_arguments(flags)],
+                rejections=(*_BAD_SNAPSHOT, *self.corruption_messages),
+            )
+            return f"{PurePosixPath(tool).name} snapshot restore"
+
+        tools = await api.together(restore(self.machines[node]) for node in nodes)
+        return " and ".join(dict.fromkeys(tools))
+
+    async def _tool(self, machine: api.Machine, *names: str) -> str:
+        """Return the first of these tools that is next to the server, and so belongs to its current release."""
+        directory = PurePosixPath(self._build.current(machine, "etcd")).parent
+        for name in names:
+            if await machine.exists(str(directory / name)):
+                return str(directory / name)
+        raise api.MissingError(
+            f"{machine.name} has no {' or '.join(names)} in {directory}, which a backup needs: "
+            f"add it to your own build, or {how_to_install('etcd')}"
+        )
 
     async def _revision_difference(self, node: str) -> str | None:
         """Describe how a member's revision differs from one that several peers have at the same log index."""
@@ -347,13 +491,16 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover):
 
 async def replace_member(
     machine: api.Machine, through: api.Machine, *, client_port: int, peer_port: int
-) -> None:
-    """Ask the member on `through` to remove the one on `machine`, and to add it again. Raises NodeError."""
+) -> dict[str, Any]:
+    """Ask the member on `through` to remove the one on `machine`, and to add it again. Raises NodeError.
+
+    Return etcd's answer, which lists the members.
+    """
     urls = [_url(machine, peer_port)]
     for member in (await _call(through, client_port, "cluster/member/list"))["members"]:
         if member["peerURLs"] == urls:
             await _call(through, client_port, "cluster/member/remove", ID=member["ID"])
-    await _call(through, client_port, "cluster/member/add", peerURLs=urls)
+    return await _call(through, client_port, "cluster/member/add", peerURLs=urls)
 
 
 async def _call(machine: api.Machine, port: int, method: str, **request: Any) -> dict[str, Any]:
@@ -377,6 +524,14 @@ def _elements(answer: Mapping[str, Any]) -> list[int]:
 
 def _revision(answer: Mapping[str, Any]) -> int:
     return int(answer["header"]["revision"])
+
+
+def _data_directory(machine: api.Machine) -> str:
+    return f"{machine.directory}/etcd"
+
+
+def _arguments(flags: Mapping[str, object]) -> list[str]:
+    return [f"--{name}={value}" for name, value in flags.items()]
 
 
 def _url(machine: api.Machine, port: int) -> str:

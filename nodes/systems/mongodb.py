@@ -7,6 +7,7 @@ selects the write concern. The servers create all their files themselves and the
 
 import asyncio
 import contextlib
+import itertools
 import random
 import re
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
@@ -30,6 +31,7 @@ from harness.api.servers import (
     server_timeout,
     until,
 )
+from harness.api.system import primary_of
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 _NOT_WRITABLE_PRIMARY = 10107
@@ -199,7 +201,7 @@ _BACKGROUND_WORK: Mapping[api.BackgroundWork, str | api.Counted] = {
 }
 
 
-class MongoDBSystem(SystemWithBuild, api.Switchover):
+class MongoDBSystem(SystemWithBuild, api.Switchover, api.Membership):
     """A MongoDB replica set in which every member stores data and votes."""
 
     name = "mongodb"
@@ -232,6 +234,7 @@ class MongoDBSystem(SystemWithBuild, api.Switchover):
         self._admin_clients: dict[str, MongoDBClient] = {}
         self._closings: list[asyncio.Task[None]] = []
         self._oldest_journal_files: dict[str, int] = {}
+        self._new_member_ids = itertools.count(len(config.nodes))
 
     def contract(self) -> api.Contract:
         """Return the guarantees of the write concern with `j: true`, so `j: false` violates them."""
@@ -323,6 +326,29 @@ class MongoDBSystem(SystemWithBuild, api.Switchover):
         finally:
             await self._freeze(others.values(), 0)
 
+    async def remove_member(self, node: str) -> str:
+        """Remove a member with `replSetReconfig`. A primary cannot remove itself, so it first steps down."""
+        try:
+            primary = await self._primary()
+            await self._require_voters(primary)
+            if primary == node:
+                await self._ask(node, replSetStepDown=_FREEZE_S)
+                primary = await until(f"a successor of {node}", self._primary)
+            configuration = await self._committed_configuration(primary)
+        except api.NodeError as error:
+            raise api.OperationFailed(str(error)) from error
+        members = [member for member in configuration["members"] if member["host"] != self._host(node)]
+        return await self._set_members(primary, configuration, members)
+
+    async def add_member(self, node: str) -> str:
+        """Add a member with a new id. MongoDB gives it a vote only after its initial sync."""
+        primary = await self._primary()
+        configuration = await self._committed_configuration(primary)
+        members = list(configuration["members"])
+        if all(member["host"] != self._host(node) for member in members):
+            members.append({"_id": next(self._new_member_ids), "host": self._host(node)})
+        return await self._set_members(primary, configuration, members)
+
     async def checkpoint(self, node: str) -> str:
         """Make a member write a checkpoint, with the command `fsync`."""
         await self._ask(node, fsync=1)
@@ -364,6 +390,42 @@ class MongoDBSystem(SystemWithBuild, api.Switchover):
         }
         await self._ask(self.config.nodes[0], replSetInitiate=configuration)
         return True
+
+    async def _primary(self) -> str:
+        """Return the primary with the highest term. Raises NodeError if there is none."""
+        statuses = {}
+
+        async def sample(node: str) -> None:
+            with contextlib.suppress(api.NodeError):
+                statuses[node] = await self.status(node)
+
+        await api.together(map(sample, self.machines))
+        if primary := primary_of(statuses):
+            return primary
+        raise api.NodeError("no member is the primary")
+
+    async def _require_voters(self, primary: str) -> None:
+        """Raise NodeError while a new member has no vote, because a removal could then shrink the majority."""
+        answer = await self._ask(primary, replSetGetStatus=1)
+        if answer["votingMembersCount"] < len(answer["members"]):
+            raise api.NodeError("a new member has no vote yet")
+
+    async def _committed_configuration(self, primary: str) -> dict[str, Any]:
+        """Return the primary's configuration. Raises NodeError if a failover could still undo it."""
+        answer = await self._ask(primary, replSetGetConfig=1, commitmentStatus=True)
+        if not answer["commitmentStatus"]:
+            raise api.NodeError(f"the configuration of {primary} is not committed yet")
+        return dict(answer["config"])
+
+    async def _set_members(
+        self, primary: str, configuration: Mapping[str, Any], members: Sequence[Mapping[str, Any]]
+    ) -> str:
+        """Change the members if they differ, and describe them. MongoDB answers once a majority has the change."""
+        if members != configuration["members"]:
+            changed = {**configuration, "members": members, "version": configuration["version"] + 1}
+            await self._ask(primary, replSetReconfig=changed)
+        hosts = {member["host"] for member in members}
+        return f"the members are {', '.join(node for node in self.machines if self._host(node) in hosts)}"
 
     async def _accepts_writes(self, node: str, term: int) -> bool:
         """Return whether the node won this term and has caught up. An election's id ends with its term."""

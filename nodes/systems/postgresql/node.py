@@ -115,11 +115,6 @@ class PostgresNode:
         major = re.match(r"\d+", version)
         if major and int(major[0]) < oldest:
             raise MissingError(f"Acked needs PostgreSQL 13 or newer, or 12 on one node, not {version}")
-        upgrade = self._settings.build.upgrade_to
-        if major and upgrade and not upgrade.startswith(f"{major[0]}."):
-            raise MissingError(
-                f"PostgreSQL {upgrade} cannot read the data of {version}: set upgrade_to to {major[0]}.x"
-            )
         if version.startswith("12"):
             self._settings.parameters.written.pop("wal_keep_size", None)
 

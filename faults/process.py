@@ -14,6 +14,7 @@ A *coordinator* is a separate service on a node, such as Patroni's etcd. `databa
 """
 
 import asyncio
+import re
 from collections.abc import Collection, Mapping
 from typing import Annotated, Any
 
@@ -157,6 +158,10 @@ class _StopOptions(Options, frozen=True):
     grace_s: Annotated[
         float, Meta(gt=0, lt=25, description="kill the server if it is still running after this time")
     ] = 20.0
+    upgrade: Annotated[
+        bool,
+        Meta(description="restart the server with the release in the setting `upgrade_to`, if there is one"),
+    ] = True
 
 
 def _draw_some_nodes(draws: Draws, nodes: int) -> InjectionSpec:
@@ -176,7 +181,9 @@ class Stop(_ProcessFault, NodeFault):
     _keep_coordinator = True
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._grace_s = _StopOptions.read(options).grace_s
+        parsed = _StopOptions.read(options)
+        self._grace_s = parsed.grace_s
+        self._upgrades = parsed.upgrade
 
     async def _inject_on(self, world: World, name: str) -> Evidence:
         await self._downtime.begin(world, name)
@@ -195,7 +202,9 @@ class Stop(_ProcessFault, NodeFault):
 
     async def _heal_on(self, world: World, name: str) -> tuple[Evidence, ...]:
         """Restart the server. If the adapter first upgrades it to another release, confirm the new version."""
-        release = await world.system.upgrade(name) if isinstance(world.system, interfaces.Maintenance) else ""
+        release = ""
+        if self._upgrades and isinstance(world.system, interfaces.Maintenance):
+            release = await world.system.upgrade(name)
         started = await self._downtime.end(world, name)
         if not release:
             return (started,)
@@ -204,8 +213,11 @@ class Stop(_ProcessFault, NodeFault):
         except NodeError:  # if the node never comes back, the checkers report it
             what = f"{name} was upgraded to {release}, and does not answer yet"
             return started, Evidence(what=what, shown=True, version=release)
-        what = f"{name} reports that it runs {version} now"
-        return started, Evidence(what=what, shown=release in version, version=version)
+        # The answer may contain more than the release, but 15.18 is not 15.1.
+        is_release = re.search(rf"(?<![0-9.]){re.escape(release)}(?![0-9])", version) is not None
+        expected = "" if is_release else f", but it was upgraded to {release}"
+        what = f"{name} reports that it runs {version} now{expected}"
+        return started, Evidence(what=what, shown=is_release, version=version)
 
     async def _shut_down(self, world: World, name: str) -> str | None:
         """Shut down the server and wait for it to exit. Return None on success, or the reason for the failure."""

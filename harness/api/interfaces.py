@@ -201,6 +201,10 @@ class Maintenance(Interface):
     faults. A call may raise NodeError, OperationFailed or OSError, and is canceled after ten seconds.
     """
 
+    def upgrades(self) -> bool:
+        """Return whether `upgrade` installs another release. If so, the matrix tests mixed versions."""
+        return False
+
     async def upgrade(self, node: str) -> str:
         """Install another release on a stopped node, and return its version. By default nothing is changed."""
         return ""

@@ -5,6 +5,7 @@ values against the field types, after `interpret` has replaced words such as `ye
 """
 
 import functools
+import re
 from collections.abc import Mapping
 from typing import Annotated, Any, Self
 
@@ -76,7 +77,7 @@ class OptionSurvey(dict[str, Any]):
 
     def is_harmless(self, name: str, value: object) -> bool:
         """Return whether the plugin has declared an option as harmless, and the value has the declared type."""
-        if name not in self.types or not _is_harmless(inspect.type_info(self.types[name])):
+        if name not in self.types or not _is_harmless(inspect.type_info(self.types[name]), value):
             return False
         try:
             msgspec.convert(value, self.types[name])
@@ -163,6 +164,11 @@ class PortOptions(Options, frozen=True):
             if list(ports.values()).count(port) > 1:
                 raise SettingError("ports", f"{name} needs a port of its own, and {port} is used twice")
         return ports
+
+
+def harmless_if(pattern: str) -> Meta:
+    """Annotate an option whose value is `HARMLESS` only if its whole text matches a regular expression."""
+    return Meta(extra={"harmless_if": pattern})
 
 
 def is_port(value: object) -> bool:
@@ -272,14 +278,16 @@ def _unwrap(declared: Any) -> tuple[inspect.Type, str]:
                 return kind, meaning
 
 
-def _is_harmless(kind: inspect.Type) -> bool:
+def _is_harmless(kind: inspect.Type, value: object) -> bool:
     match kind:
+        case inspect.Metadata(extra={"harmless_if": pattern}):
+            return re.fullmatch(pattern, str(value)) is not None
         case inspect.Metadata(type=inner, extra=extra):
-            return extra == HARMLESS.extra or _is_harmless(inner)
+            return extra == HARMLESS.extra or _is_harmless(inner, value)
         case inspect.UnionType(types=alternatives):
-            return all(map(_is_harmless, alternatives))
+            return all(_is_harmless(alternative, value) for alternative in alternatives)
         case inspect.CollectionType(item_type=item):
-            return _is_harmless(item)
+            return _is_harmless(item, value)
         case _:
             return isinstance(kind, _HARMLESS_TYPES)
 

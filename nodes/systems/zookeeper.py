@@ -18,6 +18,7 @@ from harness.tasks import polls
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 _DEBIAN_JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
+_MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 _JVM = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData")
 """Options for a small JVM that starts quickly. It must not write to /tmp, which the nodes may share."""
 
@@ -132,7 +133,7 @@ class ZooKeeperSystem(SystemWithBuild):
         written = {**_PRESETS, **self._parameters}
         silence_s = timeout_s(written, "tickTime", unit_s=0.001) * timeout_s(written, "syncLimit")
         self.timeouts = (api.Timeout("tickTime × syncLimit", silence_s),)
-        self._commands: dict[str, list[str]] = {}
+        self._java: dict[str, str] = {}
 
     def contract(self) -> api.Contract:
         """Return the guarantees: writes are on the disks of a majority. Reads may be stale, even after `sync`."""
@@ -148,12 +149,8 @@ class ZooKeeperSystem(SystemWithBuild):
     async def setup(self, cluster: api.Cluster) -> None:
         """Find the server's jars on each machine, in Debian's package or in `lib/` of the user's build."""
         for node, machine in cluster.machines.items():
-            directory = await self._build.directory_on(machine)
-            await self._build.program(machine, "zookeeper-[0-9]*.jar" if directory else _DEBIAN_JARS[0])
-            java = await Build("java", {}).program(machine, "java")
-            jars = (f"{directory}/lib/*", f"{directory}/conf") if directory else _DEBIAN_JARS
-            main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-            self._commands[node] = [java, *_JVM, "-cp", ":".join(jars), main]
+            await self._build.program(machine, _DEBIAN_JARS[0], in_build="zookeeper-[0-9]*.jar")
+            self._java[node] = await Build("java", {}).program(machine, "java")
 
     async def start(self, machine: api.Machine) -> None:
         """Start a server. With an empty disk, it keeps its old ID and fetches a snapshot from the leader."""
@@ -161,7 +158,11 @@ class ZooKeeperSystem(SystemWithBuild):
         number = self.config.nodes.index(machine.name) + 1
         await write_file(machine, f"{machine.directory}/myid", str(number))
         await write_file(machine, path, self._configuration(machine))
-        await machine.start("zookeeper", [*self._commands[machine.name], path])
+        directory = await self._build.directory_on(machine)
+        jars = (f"{directory}/lib/*", f"{directory}/conf") if directory else _DEBIAN_JARS
+        await machine.start(
+            "zookeeper", [self._java[machine.name], *_JVM, "-cp", ":".join(jars), _MAIN, path]
+        )
 
     async def form(self) -> None:
         """Wait for all servers. Then flush the disks, because ZooKeeper does not flush its first snapshot."""

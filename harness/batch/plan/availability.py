@@ -147,7 +147,10 @@ class _MachineTrial:
         """Return whether the backend can run the given scenario, or has the given capabilities."""
         scenario = subject if isinstance(subject, Scenario) else None
         # `build` identifies the server's programs. It is None if the subject is not a scenario.
-        build = scenario and (scenario.system, *map(scenario.settings.get, ("version", "build")))
+        build = scenario and (
+            scenario.system,
+            *map(scenario.settings.get, ("version", "build", "upgrade_to")),
+        )
         if scenario and plugin_facts.is_endpoints(
             scenario.backend
         ):  # a check would write to a user's database

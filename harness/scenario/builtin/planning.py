@@ -42,7 +42,14 @@ from harness.api.replica_group import ReplicaGroup
 from harness.api.steps import Block, Inject, Step, Steps, least_s, rewrite
 from harness.api.system import System, shortest_timeout_s
 from harness.scenario import assembly, plugin_facts
-from harness.scenario.builtin import adjustments, background_levels, fault_scenarios, leaderless, timeouts
+from harness.scenario.builtin import (
+    adjustments,
+    background_levels,
+    fault_scenarios,
+    leaderless,
+    mixed_versions,
+    timeouts,
+)
 from harness.scenario.builtin.adjustments import Notes
 from harness.scenario.builtin.combinations import runs as combination_runs
 from harness.scenario.builtin.combinations.covering import TableSize
@@ -129,7 +136,10 @@ def plan_test_case(
     scenario, notes = adjustments.fit_timeouts(scenario, scenario_id.name, least_timeout_s)
     scenario = background_levels.choose(scenario, fault_scenario)
     timing = replace(timing_of(scenario, outlast_s), round_trip_ms=round_trip_ms)
-    scenario = _with_steps(scenario, _steps(scenario_id, scenario, timing), timing)
+    steps = _steps(scenario_id, scenario, timing)
+    if mixed_versions.can_mix(assembly.system(scenario)):
+        steps = (*mixed_versions.before(steps, fault_scenario, timing), *steps)
+    scenario = _with_steps(scenario, steps, timing)
     planned = _adjusted(scenario, scenario_id, timing, notes, least_timeout_s=least_timeout_s)
     return replace(planned, known_bad_for=known_bad_for)
 

@@ -5,6 +5,7 @@ import hashlib
 import io
 import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -17,16 +18,24 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
-from harness.api import CommandResult
+from harness.api import CommandResult, Mode
 from harness.cli.command_line import main
 from harness.errors import DirectoryError, MissingError, SettingError
+from harness.scenario.scenario import Scenario
+from harness.scenario.trust import ONLY_HARMLESS
 from nodes.systems import releases
 from nodes.systems.releases import SOURCES, Build
 from tests.support.campaigns import track_record
 
 pytestmark = pytest.mark.slow
 
-MACHINE = SimpleNamespace(name="n1")
+
+async def run_here(argv, **_):
+    done = await asyncio.to_thread(subprocess.run, argv, capture_output=True, check=False)
+    return CommandResult(returncode=done.returncode, stdout=done.stdout, stderr=done.stderr)
+
+
+MACHINE = SimpleNamespace(name="n1", run=run_here, exists=AsyncMock(side_effect=os.path.exists))
 PLACEHOLDER = "/opt/placeholder"
 
 
@@ -86,11 +95,18 @@ def install_from_channel(directory, **changes):
     return subprocess.run(command, capture_output=True, text=True, check=False, umask=0o027)
 
 
+def put_program(path, version):
+    path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+    path.write_text(f'#!/bin/sh\necho "$0 Ver {version} (built with gcc 12.2.0)"\n')
+    path.chmod(0o755)
+    return path
+
+
 def put_release(root, name="nats-1.2.3", program="nats-server"):
     directory = root / name
     for each in (root.parent, root, directory, directory / "bin"):
         each.mkdir(mode=0o755, exist_ok=True)
-    (directory / "bin" / program).touch(0o755)
+    put_program(directory / "bin" / program, name.rpartition("-")[2])
     (directory / releases.RECORD).touch(0o644)
     (directory / releases.RECORD).write_text(
         json.dumps({"package": "p", "sha256": "0", "folder": str(directory)})
@@ -168,7 +184,7 @@ def test_a_failed_install_is_one_line_and_leaves_nothing(tmp_path, root, capsys,
     "command",
     [
         "install oracle 1.0",
-        "install redis 7.0",
+        "install mariadb 10.11",
         "install nats ../1.0",
         "install nats 1.2.3 --third-party",
         "install nats 1.2.3 --third-party --sha256 abc",
@@ -259,7 +275,17 @@ def test_a_moved_release_is_refused(root):
 
 
 @pytest.mark.parametrize(
-    "settings", [{"version": 16.10}, {"version": "../x"}, {"build": "out"}, {"version": "1.0", "build": "."}]
+    "settings",
+    [
+        {"version": 16.10},
+        {"version": "out"},
+        {"upgrade_to": ["./out"]},
+        {"build": "out"},
+        {"version": "1.0", "build": "./out"},
+        {"version": "1.0", "upgrade_to": "1.0"},
+        {"build": "./out", "upgrade_to": "./out"},
+        {"upgrade_to": "machine"},
+    ],
 )
 def test_invalid_release_settings_are_refused(settings):
     with pytest.raises(SettingError):
@@ -314,20 +340,109 @@ def test_another_installed_release_does_not_replace_the_default(root, system, mo
         asyncio.run(Build(system, {"upgrade_to": default}).program(machine, program))
 
 
-def test_only_an_upgraded_node_gets_the_other_release(tmp_path, root):
-    install_from_channel(tmp_path)
-    (tmp_path / "litestream").touch()
-    build = Build("litestream", {"build": str(tmp_path), "upgrade_to": "1.2.3"})
-    asyncio.run(build.program(MACHINE, "litestream"))
-    assert build.upgrade("n2") == "1.2.3"
-    assert build.current(MACHINE, "litestream") == f"{tmp_path}/litestream"
-    build.upgrade("n1")
-    assert build.current(MACHINE, "litestream") == f"{root}/litestream-1.2.3/bin/litestream"
-    missing = Build("litestream", {"version": "1.2.3", "upgrade_to": "1.2.4"})
-    with pytest.raises(MissingError, match=r"install litestream 1\.2\.4"):
-        asyncio.run(missing.program(MACHINE, "litestream"))
-    with pytest.raises(SettingError, match="already"):
-        Build("litestream", {"version": "1.2.3", "upgrade_to": "1.2.3"})
+@pytest.fixture
+def redis_builds(tmp_path, root, monkeypatch):
+    """Map each kind of value for `version` and `upgrade_to` to the program that it selects, and to its version."""
+    own = put_program(tmp_path / "usr/redis-server", "7.0.15")
+    monkeypatch.setenv("PATH", f"{own.parent}:{os.environ['PATH']}")
+    monkeypatch.chdir(tmp_path)
+    return {
+        "6.2.6": (put_release(root, "redis-6.2.6", "redis-server") / "bin/redis-server", "6.2.6"),
+        "machine": (own, "7.0.15"),
+        "7.0.15": (own, "7.0.15"),
+        "./old": (put_program(tmp_path / "old/redis-server", "5.0.1"), "5.0.1"),
+        "new-9.9/": (put_program(tmp_path / "new-9.9/bin/redis-server", "8.0.2"), "8.0.2"),
+    }
+
+
+@pytest.mark.parametrize(
+    ("setting", "old", "new"),
+    [
+        ("version", "6.2.6", "machine"),
+        ("version", "6.2.6", "7.0.15"),
+        ("version", "7.0.15", "new-9.9/"),
+        ("version", "machine", "new-9.9/"),
+        ("version", "./old", "6.2.6"),
+        ("build", "./old", "new-9.9/"),
+    ],
+)
+def test_only_an_upgraded_node_gets_the_other_build(redis_builds, setting, old, new):
+    settings = {setting: old, "upgrade_to": new}
+    old_program, _ = redis_builds[old]
+    new_program, new_version = redis_builds[new]
+    build = Build("redis", settings)
+    asyncio.run(build.program(MACHINE, "redis-server"))
+    build.upgrade("n2")
+    assert build.current(MACHINE, "redis-server") == str(old_program)
+    assert build.upgrade("n1") == new_version
+    assert build.current(MACHINE, "redis-server") == str(new_program)
+    assert [check.ok for check in releases.find_servers("redis", settings)] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("new", "message"),
+    [
+        ("7.0.1", r"redis 7\.0\.1.*install redis 7\.0\.1`"),
+        ("./absent", "/absent is not a directory: a relative path starts at the working directory"),
+    ],
+)
+def test_a_missing_upgrade_is_reported_before_the_run(redis_builds, new, message):
+    with pytest.raises(MissingError, match=message):
+        server("redis", version="6.2.6", upgrade_to=new)
+    (missing,) = (check for check in releases.find_servers("redis", {"upgrade_to": new}) if not check.ok)
+    assert re.search(message, missing.detail)
+
+
+@pytest.mark.parametrize("settings", [{"upgrade_to": "7.0.15"}, {"version": "./old", "upgrade_to": "old/"}])
+def test_an_upgrade_to_the_same_build_is_refused(redis_builds, settings):
+    with pytest.raises(MissingError, match="n1 already starts with"):
+        server("redis", **settings)
+
+
+def test_an_upgrade_to_a_program_that_cannot_run_is_refused(redis_builds):
+    program, _ = redis_builds["./old"]
+    program.chmod(0o644)
+    with pytest.raises(MissingError, match="does not print its version on n1"):
+        server("redis", upgrade_to="./old")
+
+
+@pytest.mark.parametrize(
+    ("system", "versions", "message"),
+    [
+        ("postgresql", ("15.4", "15.18", "16.1"), r"pg_upgrade.* 15\.x"),
+        ("postgresql", ("18beta1", "18.0", "19devel"), r"pg_upgrade.* 18\.x"),
+        ("galera", ("10.11.6", "10.11.14", "11.4.2"), r"mariadb-upgrade.* 10\.11\.x"),
+    ],
+)
+def test_an_upgrade_that_needs_a_conversion_is_refused(tmp_path, system, versions, message):
+    old, minor, major = versions
+    for version in versions:
+        put_program(tmp_path / version / SOURCES[system].programs[0], version)
+    assert server(system, version=f"{tmp_path}/{old}", upgrade_to=f"{tmp_path}/{minor}")
+    with pytest.raises(MissingError, match=message):
+        server(system, version=f"{tmp_path}/{old}", upgrade_to=f"{tmp_path}/{major}")
+
+
+def test_a_release_that_acked_cannot_download_says_what_to_do():
+    with pytest.raises(MissingError, match="put its programs into a directory"):
+        server("mariadb", version="1.2.3")
+
+
+def test_the_version_of_patroni_selects_postgresql(root):
+    put_release(root, "postgresql-15.4", "postgres")
+    patroni, postgresql, _ = releases.find_servers("patroni", {"version": "15.4"})
+    assert postgresql.detail == "version 15.4"
+    assert "15.4" not in patroni.detail
+
+
+@pytest.mark.parametrize("setting", ["version", "upgrade_to"])
+@pytest.mark.parametrize(
+    ("value", "is_harmless"),
+    [("7.2.4", True), ("machine", True), ("./out", False), ("~/out", False), ("7.2.4\n/..", False)],
+)
+def test_a_scenario_that_names_a_directory_needs_trust(setting, value, is_harmless):
+    scenario = Scenario(name="x", mode=Mode.ASYNC, system="redis", settings={setting: value})
+    assert ONLY_HARMLESS.refused(scenario) == ([] if is_harmless else [f"the setting {setting}"])
 
 
 def test_the_newest_package_is_chosen_by_the_number_of_its_version() -> None:

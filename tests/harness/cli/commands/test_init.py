@@ -46,7 +46,7 @@ def test_the_plan_tests_the_users_own_file_also_after_the_project_has_moved(name
 @pytest.mark.parametrize(
     ("system", "command"),
     [
-        ("etcd", "apt-get install -y --no-install-recommends etcd-server"),
+        ("etcd", "apt-get install -y --no-install-recommends etcd-server etcd-client"),
         ("valkey", ".venv/bin/acked system install valkey 9.1.0"),
     ],
 )

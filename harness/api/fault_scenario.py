@@ -272,13 +272,17 @@ def without_successor(contract: Contract) -> str:
 
 def without_spare_member(contract: Contract) -> str:
     """Return why the removal of a member would change the copies that a write requires, or "" if it would not."""
-    remaining = len(contract.nodes) - 1
+    remaining = contract.nodes[1:]
     copies = contract.copies
-    if copies.required_nodes or copies.count > remaining:
-        return "every write needs a copy on a node that could be removed"
-    if contract.mode is Mode.QUORUM and remaining // 2 + 1 != copies.count:
-        return "the remaining members would have a smaller majority"
-    if contract.failover.kind is Failover.WITNESS or (contract.holds_elections and remaining < 2):
+    if copies.required_nodes:
+        return f"every write needs a copy on each of {', '.join(copies.required_nodes)}"
+    if copies.count > len(remaining):
+        return "every write needs a copy on each node"
+    if copies.quorum_shrinks or (contract.mode is Mode.QUORUM and len(remaining) // 2 + 1 < copies.count):
+        return "the remaining members would acknowledge writes with fewer copies"
+    if contract.failover.kind is Failover.WITNESS:
+        return "a witness needs a pair of data nodes"
+    if contract.holds_elections and not contract.elects(remaining):
         return "too few members would remain for an election"
     return ""
 

@@ -7,6 +7,7 @@ Acked uses the store as an example of a correct system, and tests itself by plan
 - `node`: one cluster member as a state machine. Its roles are in `primary`, `replica` and `election`, and the
   state that the roles share is in `core`.
 - `storage` and `wal`: the files on disk, and crash recovery.
+- `membership`: how an operator removes a member and adds it again.
 - `backup` and `restore`: the format of a backup, and the tool that creates a new cluster from one.
 - `server` and `client`: networking.
 """

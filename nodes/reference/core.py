@@ -93,6 +93,10 @@ class NodeCore:
         """Whether this node may vote. After a disk loss, the primary must first admit the node again."""
         return self.record is not None and self.record.members.get(self.name) == self.meta.identity
 
+    def is_removed(self, name: str) -> bool:
+        """Return whether this node knows that an operator has removed the node `name`."""
+        return self.record is not None and self.record.is_removed(name)
+
     def save(self, **changes: Any) -> None:
         """Change fields of `meta`, durably."""
         self.meta = replace(self.meta, **changes)

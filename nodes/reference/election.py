@@ -121,6 +121,8 @@ def ineligibility(core: NodeCore) -> str | None:
     settings = core.settings
     if settings.witness:
         return "waits for a primary: a witness cannot become primary"
+    if core.is_removed(core.name):
+        return "waits for an operator to add it to the cluster: it was removed"
     if not core.may_vote:
         return "waits for a primary to add it to the cluster: its disk is new"
     if settings.failover is Failover.MANUAL and not settings.leads(core.name, core.highest_epoch):

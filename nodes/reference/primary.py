@@ -122,6 +122,8 @@ class Primary(NodeRole):
 
     def received(self, peer: str, message: ms.ToPrimary, now: int) -> RoleChange | None:
         """Handle a message from another member."""
+        if self._core.is_removed(peer) and not isinstance(message, ms.Recorded):
+            return None  # a removed node gets no entries, and its epoch must not depose this primary
         feed = self.feeds[peer]
         match message:
             case ms.Appended(epoch=self.epoch, stream=feed.stream):
@@ -200,7 +202,8 @@ class Primary(NodeRole):
             record_epoch=record.epoch,
             record_seq=record.seq,
         )
-        self._core.send(peer, heartbeat)
+        if not record.is_removed(peer):
+            self._core.send(peer, heartbeat)
         self.protection.send_record(peer)
 
     def end_batch(self, now: int) -> None:

@@ -6,6 +6,7 @@ reason, and `sure` is true if the operation definitely did not and will not happ
 
 from typing import Any
 
+from nodes.reference import membership
 from nodes.reference import messages as ms
 from nodes.reference.backup import CHECKSUM_CHARS, Backup
 from nodes.reference.core import BecomeCandidate, BecomePrimary, NodeCore, NodeRole, RoleChange
@@ -44,6 +45,8 @@ def serve(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now
                 raise _Refusal("this node is shutting down")
             case "switchover":
                 _switch_over(core, _taking_writes(core, role), number, body.get("to"), now)
+            case "remove_member" | "add_member":
+                _change_members(core, _taking_writes(core, role), number, body, now)
             case "bootstrap":
                 return _bootstrap(core)
             case "promote" if isinstance(role, Primary) and not core.reloading:
@@ -61,6 +64,8 @@ def status(core: NodeCore, role: NodeRole, now: int) -> dict[str, Any]:
     """Return the node's role and progress."""
     record = core.record
     role_name = "witness" if core.settings.witness else type(role).__name__.lower()
+    if core.is_removed(core.name):
+        role_name = "removed"
     is_joining = record is not None and record.joining == core.name
     in_sync = record.in_sync if record else None
     gave_up = record.gave_up if record else None
@@ -109,6 +114,15 @@ def _switch_over(core: NodeCore, role: Primary, number: int, to: Any, now: int) 
     if to == core.name or to not in core.settings.data or core.settings.third_site(to):
         raise _Refusal(f"{to!r} is not a replica that can become primary")
     role.handover = Handover(core, now, to, number)
+
+
+def _change_members(core: NodeCore, role: Primary, number: int, body: dict[str, Any], now: int) -> None:
+    name = body.get("name")
+    if not isinstance(name, str) or name not in core.settings.data:
+        raise _Refusal(f"{name!r} is not a data node of this cluster")
+    change = membership.remove_member if body["op"] == "remove_member" else membership.add_member
+    if refusal := change(core, role, number, name, now):
+        raise _Refusal(refusal)
 
 
 def _write(core: NodeCore, role: Primary, number: int, body: dict[str, Any], now: int) -> None:
@@ -208,6 +222,8 @@ def _promote(core: NodeCore, role: NodeRole, *, force: bool) -> RoleChange:
         record = Record(epoch=epoch, seq=1, members={core.name: core.meta.identity}, need=1)
         core.commit = core.log.last
         return BecomePrimary(epoch, record, "operator")
+    if core.is_removed(core.name):
+        raise _Refusal("this node was removed from the cluster")
     if core.settings.failover is not Failover.MANUAL:
         if isinstance(role, Replica) and role.primary is not None:
             core.send(role.primary, ms.StepDown(epoch=core.meta.current_epoch))

@@ -28,6 +28,11 @@ from typing import assert_never
 
 from nodes.reference.settings import Mode, NodeSettings
 
+REMOVED = "removed"
+"""In `Record.members`, this replaces the disk of a node that an operator has removed (see `membership`)."""
+AWAITED = "awaited"
+"""In `Record.members`, this replaces the disk of a node that was added again, but has not been admitted yet."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Record:
@@ -50,6 +55,10 @@ class Record:
     def version(self) -> tuple[int, int]:
         """The key by which records are ordered."""
         return (self.epoch, self.seq)
+
+    def is_removed(self, name: str) -> bool:
+        """Return whether an operator has removed the node `name`, and has not added it again."""
+        return self.members.get(name) == REMOVED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

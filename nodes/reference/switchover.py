@@ -29,7 +29,10 @@ class Handover:
         successor has confirmed it and enough nodes are connected to elect the successor.
         """
         core = self._core
-        peers = [self._successor] if self._successor else core.connected.keys() & core.settings.data
+        replicas = [
+            peer for peer in core.connected if peer in core.settings.data and not core.is_removed(peer)
+        ]
+        peers = [self._successor] if self._successor else replicas
         copied = min([core.commit, *(confirmed.get(peer, 0) for peer in peers)]) >= core.log.last
         if not copied:
             return "the log was not replicated in time"

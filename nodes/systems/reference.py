@@ -253,6 +253,7 @@ class ReferenceSystem(
     api.LogComparison,
     api.Switchover,
     api.Backups,
+    api.Membership,
     api.ClientRouting,
     api.NodeEvents,
     api.Diagnostics,
@@ -394,8 +395,13 @@ class ReferenceSystem(
         """Ask the current primary to hand its role over to `node`."""
         if (primary := (await self._status(node)).get("primary")) is None:
             raise api.OperationFailed(f"{node} follows no primary")
-        longest_s = max((timeout.seconds for timeout in self.timeouts), default=0)
-        await self._send_command(primary, {"op": "switchover", "to": node}, longest_s + ANSWER_S)
+        await self._send_command(primary, {"op": "switchover", "to": node}, self._handover_s)
+
+    async def remove_member(self, node: str) -> str:
+        return await self._change_members({"op": "remove_member", "name": node})
+
+    async def add_member(self, node: str) -> str:
+        return await self._change_members({"op": "add_member", "name": node})
 
     async def take_backup(self, node: str) -> bytes:
         client = StoreClient(self._addresses, only=node, timeout_s=_BACKUP_PART_S, password=self._password)
@@ -450,6 +456,42 @@ class ReferenceSystem(
         """Return the directory in which the store saves the log entries that it has truncated."""
         return (f"{machine.directory}/store/cut",)
 
+    @property
+    def _handover_s(self) -> float:
+        """How long the primary may take to answer a request that makes it hand over its role."""
+        return max(timeout.seconds for timeout in self.timeouts) + ANSWER_S
+
+    async def _change_members(self, request: dict[str, Any]) -> str:
+        """Repeat a request until the change is done. A primary that is to be removed only hands over its role."""
+        has_begun = False
+        async for _ in polls(every_s=0.02, within_s=self._handover_s):
+            try:
+                answer = await self._send_command(await self._find_primary(), request, self._handover_s)
+            except api.OperationFailed as error:
+                if has_begun:
+                    raise NodeError(str(error)) from error
+                raise
+            if "successor" in answer:
+                raise api.OperationFailed(f"{request['name']} has handed over to {answer['successor']} first")
+            if answer["done"]:
+                return f"the members are {', '.join(answer['members'])}"
+            has_begun = True
+        raise NodeError(f"{request['op']}: the other members have not confirmed the change")
+
+    async def _find_primary(self) -> str:
+        """Return the primary of the highest epoch. Raises OperationFailed if no node claims that role."""
+        epochs = {}
+
+        async def ask(node: str) -> None:
+            with contextlib.suppress(NodeError):
+                if (answer := await self._status(node))["role"] == "primary":
+                    epochs[node] = answer["epoch"]
+
+        await api.together(map(ask, self._data))
+        if not epochs:
+            raise api.OperationFailed("no node is the primary")
+        return max(epochs, key=epochs.__getitem__)
+
     async def _launch(self, machine: api.Machine, name: str, *more_arguments: str) -> Process:
         argv, env = own_code.command(machine, self._code(), self.simulated_program)
         env |= password_variable(self._password)
@@ -503,10 +545,10 @@ class ReferenceSystem(
         self._highest_epoch = max(self._highest_epoch, answer["epoch"])
         return answer
 
-    async def _send_command(self, node: str, body: dict[str, Any], timeout_s: float) -> None:
+    async def _send_command(self, node: str, body: dict[str, Any], timeout_s: float) -> dict[str, Any]:
         client = StoreClient(self._addresses, only=node, timeout_s=timeout_s, password=self._password)
         async with _operating(client, f"{node}: {body['op']}"):
-            await client.ask(body)
+            return await client.ask(body)
 
     def _arguments(self, machine: api.Machine) -> list[str]:
         options = ["--name", machine.name, "--data", f"{machine.directory}/store", "--events"]

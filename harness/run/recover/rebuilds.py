@@ -58,7 +58,7 @@ _OUTAGES = (Effect.KILLED, Effect.PARTLY_KILLED, Effect.PAUSED, Effect.NETWORK_C
 def is_needed(run: RunContext) -> bool:
     """Return whether the run needs the operator. In a simulation, an idle task would change the history."""
     effects = {effect for _, fault in run.plan.values() for effect in effects_of(fault) or ()}
-    return not run.simulated or not effects.isdisjoint(UNRELIABLE_DISK)
+    return not run.simulated or not effects.isdisjoint((*UNRELIABLE_DISK, Effect.REMOVED))
 
 
 async def operate(run: RunContext) -> None:

@@ -33,7 +33,7 @@ from harness.api.injection import Effect, Injection
 from harness.api.machine import Cluster, HasSimulatedTime, Machine, Process
 from harness.api.replica_group import ReplicaGroup
 from harness.api.system import System, database_pids, status_of
-from harness.errors import HarnessError, NodeError
+from harness.errors import HarnessError, NodeError, OperationFailed
 from harness.tasks import cancel_and_wait, together
 
 _REJOIN_S = 2.0
@@ -74,6 +74,7 @@ class FaultCoordinator:
         self.cluster = cluster
         self.system = system
         self.pins: list[Pin] = []
+        self.removed: dict[str, Callable[[], Awaitable[None]]] = {}
         self.listener: DowntimeListener | None = None
         self.around_start: Callable[[str, Callable[[], Awaitable[None]]], Awaitable[None]] | None = None
         """If set, it restarts each node that has kept its disk. It receives the node and the adapter's start."""
@@ -115,6 +116,8 @@ class FaultCoordinator:
                 return False
             if isinstance(machine, PowerControl) and not await machine.powered():
                 raise NodeError(f"cannot start {name}: it is powered off, although no fault keeps it off")
+            if name in self.removed and not await self._add_member(name):
+                return False
             if self._kills[name] or self._to_restart[name]:
                 return await self._start_missing(name)
             if not await self.runs(name):
@@ -210,6 +213,16 @@ class FaultCoordinator:
             cut for cut in self._injections() if cut.has_effect(Effect.MEMORY_LOST) and name in cut.targets
         )
         return fault.has_effect(Effect.DISK_FAILED) and sum(cut.from_ns > fault.from_ns for cut in cuts) > 1
+
+    async def _add_member(self, name: str) -> bool:
+        """Add a removed node to the cluster. If the cluster cannot do that now, postpone the node's start."""
+        try:
+            await self.removed[name]()
+        except NodeError, OperationFailed:
+            self.postponed.add(name)
+            return False
+        self.postponed.discard(name)
+        return True
 
     async def _start(self, name: str) -> bool:
         """Start the server. Return False if it stays down because of a storage fault."""

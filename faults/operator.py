@@ -24,7 +24,9 @@ from typing import Annotated, Any, cast
 from msgspec import Meta
 
 from faults.base import LastingFault, all_evidence, confirmed
+from faults.member_operations import MEMBER_OPERATIONS
 from harness import environment
+from harness.api.backups import Backups
 from harness.api.fault import (
     Draws,
     Effect,
@@ -166,11 +168,16 @@ class _OperateOptions(Options, frozen=True):
 def _describe_unknown_method(system: System, method: str, allowed: Collection[str]) -> str:
     unknown = f"{system.name} has no method {method!r}"
     if allowed:
-        return f"{unknown}{suggest(method, allowed) or ';'} allowed: {', '.join(allowed)}"
-    return (
-        f"{unknown}, and declares none for `operate`. To replace a node with an empty one, use the fault "
-        "disk-loss. Run `acked list faults` to see all faults"
-    )
+        unknown += f"{suggest(method, allowed) or ';'} allowed: {', '.join(allowed)}"
+    else:
+        unknown += ", and declares none for `operate`"
+    if isinstance(system, interfaces.Membership):
+        advice = "To replace a member, use the fault remove-member"
+    else:
+        advice = "To replace a node with an empty one, use the fault disk-loss"
+    if isinstance(system, Backups):
+        advice += ". To restore the whole cluster, use the faults backup and restore"
+    return f"{unknown}. {advice}. Run `acked list faults` to see all faults"
 
 
 class Operate(LastingFault):
@@ -179,6 +186,9 @@ class Operate(LastingFault):
     `Maintenance.operations` declares the effects of each method, such as killing a server. If the method is not
     listed there, any violation that it might have caused is reported as inconclusive. Healing does not undo the
     action.
+
+    Each system that supports the fault `remove-member` has the methods `remove_member` and `add_member`. The first
+    injects that fault with `keep_running`, and the second heals it.
     """
 
     def __init__(self, options: Mapping[str, Any]) -> None:
@@ -187,21 +197,42 @@ class Operate(LastingFault):
         self._args = parsed.args
         self.inject_s = parsed.within_s
         self._at_heal = f"{parsed.method} is not undone"
+        self._member_change: Fault | None = None
 
     def bind(self, system: System) -> None:
         """Raise SettingError if the system lacks the method, or if the method does not accept the arguments."""
         listed = system.operations if isinstance(system, interfaces.Maintenance) else {}
+        member_changes = MEMBER_OPERATIONS if isinstance(system, interfaces.Membership) else {}
         method = getattr(system, self._method, None)
-        if self._method.startswith("_") or not inspect.iscoroutinefunction(method):
-            raise SettingError("method", _describe_unknown_method(system, self._method, listed))
+        # The methods of `Backups` pass the backup itself, which a step can neither keep nor give.
+        is_internal = self._method.startswith("_") or (
+            isinstance(system, Backups) and hasattr(Backups, self._method)
+        )
+        if is_internal or not inspect.iscoroutinefunction(method):
+            allowed = (*listed, *member_changes)
+            raise SettingError("method", _describe_unknown_method(system, self._method, allowed))
         try:
             inspect.signature(method).bind("node", **self._args)
         except TypeError as error:
             raise SettingError("args", f"{self._method}: {error}") from error
         self.effects = listed.get(self._method)
+        if self._method in member_changes:
+            change = member_changes[self._method]({})
+            change.bind(system)
+            self._member_change = change
+            self.effects = change.effects
+            self.needs = change.needs
+            self.inject_s = max(self.inject_s, change.inject_s)
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        if self._member_change:
+            return await self._member_change.inject(world, targets)
         return await all_evidence(self._call(world.system, name) for name in targets)
+
+    async def heal(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        if self._member_change:
+            return await self._member_change.heal(world, targets)
+        return await super().heal(world, targets)
 
     async def _call(self, system: System, name: str) -> tuple[Evidence, ...]:
         try:

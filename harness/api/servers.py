@@ -130,7 +130,8 @@ async def output_of(machine: Machine, *argv: str, stdin: bytes = b"") -> bytes:
 class RunsCommand(Protocol):
     """A function that runs a command on a machine and returns its output, like `partial(output_of, machine)`."""
 
-    async def __call__(self, *argv: str, stdin: bytes = b"") -> bytes: ...
+    async def __call__(self, *argv: str, stdin: bytes = b"") -> bytes:
+        """Raise NodeError if the command fails."""
 
 
 async def download(run: RunsCommand, path: str, start: int = 0) -> bytes:

@@ -49,6 +49,9 @@ _MOST_PADDINGS = 400
 _REFUSALS = ("etcdserver: unhealthy cluster", "not enough started members")
 """The errors with which etcd refuses a change of members before it proposes it. A timeout has the same code."""
 
+_REJOIN_ELECTIONS = 3
+"""For how many election timeouts `restore_backup` waits until the restored member has a leader."""
+
 _BAD_SNAPSHOT = ("expected sha256", "snapshot missing hash", "invalid database", "checksum error")
 """The errors with which `snapshot restore` rejects a file."""
 
@@ -205,10 +208,7 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
         """Start a member. A node with an empty disk joins as a new member, if the other members have a quorum."""
         is_admitted = not self._formed or machine.name in self._admitted
         if not is_admitted and not await machine.exists(f"{_data_directory(machine)}/member/wal"):
-            await until(f"the cluster to admit {machine.name}", lambda: self.add_member(machine.name))
-            self.report_repair(
-                machine.name, "removed the member and added it again, because its log was missing"
-            )
+            await self._readmit(machine.name, "its log was missing")
         members = self._admitted.pop(machine.name, self.config.nodes)
         flags = {
             **self._identity(machine, members),
@@ -328,19 +328,28 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
         return f"saved a snapshot, which has {len(self._operators_backup):,} bytes after compression"
 
     async def restore_backup(self, node: str) -> str:
-        """Restart `node` from the last snapshot. It can then only join members that were restored in this way."""
+        """Restart `node` from the last snapshot. If it cannot rejoin the others, replace it by an empty member."""
         machine = self.machines[node]
         if self._operators_backup is None:
             raise api.OperationFailed("there is no backup: call back_up first")
-        if not await database_pids(self, machine, kill=True):
+        if not await machine.alive():
             raise api.OperationFailed(f"{node} is down")
-        await output_of(machine, "rm", "-rf", _data_directory(machine))
+        await self._discard_data(machine)
         try:
             by = await self._restore((node,), self._operators_backup)
         except api.OperationFailed as error:  # that error would mean that the node still has its data
             raise api.NodeError(str(error)) from error
         await self.start(machine)
-        return f"restarted after {by}, as a member of a new cluster"
+        rejoin_s = _REJOIN_ELECTIONS * self.timeouts[-1].seconds
+        with contextlib.suppress(api.NodeError):
+            await until(f"{node} to rejoin", lambda: self._has_role(node), timeout_s=rejoin_s)
+            return f"restarted after {by}, and has a leader"
+        await self._current_peer(node)  # otherwise the restored member may have the only data
+        await self._discard_data(machine)
+        outcome = f"did not rejoin within {rejoin_s:g} s after {by}, which creates a new cluster"
+        await self._readmit(node, f"it {outcome}")
+        await self.start(machine)
+        return f"{outcome}, and was replaced by an empty member"
 
     async def compact(self, node: str) -> str:
         """Make all members discard the revisions before the current one of `node`."""
@@ -382,6 +391,18 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
                 if (await self.status(node)).role is api.Role.PRIMARY:
                     return node
         raise api.NodeError("no member is the leader")
+
+    async def _has_role(self, node: str) -> bool:
+        return (await self.status(node)).role is not api.Role.UNKNOWN
+
+    async def _readmit(self, node: str, why: str) -> None:
+        await until(f"the cluster to admit {node}", lambda: self.add_member(node))
+        self.report_repair(node, f"removed the member and added it again, because {why}")
+
+    async def _discard_data(self, machine: api.Machine) -> None:
+        await database_pids(self, machine, kill=True)
+        await output_of(machine, "rm", "-rf", _data_directory(machine))
+        await machine.flush(machine.directory)
 
     async def _catch_up(self, node: str) -> None:
         """Make a linearizable read, for which the member needs a quorum and applies all committed entries."""

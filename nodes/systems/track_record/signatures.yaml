@@ -207,6 +207,20 @@ mariadb-relay-log-missing:
   cause: After a power cut, a replica's saved position named a relay log that it could not find, so it did not replicate again.
   fix: If the replicas use GTIDs, set relay_log_recovery = ON. They discard their relay logs at each start anyway.
 
+mysql-relay-log-missing:
+  systems: [mysql]
+  seen_in: MySQL 8.4.2
+  settings: {sync_relay_log: "1"}
+  events:
+    - faults: [power-cut]
+    - log: Failed to open the relay log
+    - log: Could not find target log file mentioned in (applier metadata|relay log info)
+  outage: true
+  cause: After a power cut, a replica's saved position named a relay log that its index did not list, so it did not
+    replicate again.
+  fix: No safe setting is known, because relay_log_recovery = ON discards the commits that a replica has confirmed but not
+    yet applied. After a power cut, check that each replica replicates.
+
 mariadb-partial-binlog-event:
   systems: [mariadb]
   seen_in: MariaDB 10.11.19

@@ -449,3 +449,13 @@ def test_galera_fails_to_connect_for_a_known_reason_only_if_it_met_its_own_addre
     last_line = "[ERROR] WSREP: wsrep::connect(gcomm://10.77.0.1:4567,10.77.0.2:4567) failed: 7"
     name = recognize(tmp_path, events, system="galera", **ended("n1", 12, last_line, "unexplained-exit"))
     assert (name == "galera-own-address-from-a-peer") is matches
+
+
+@pytest.mark.parametrize(("cause", "name"), [(OUTAGE, "mysql-relay-log-missing"), (LOSS, None)])
+def test_a_relay_log_that_mysql_cannot_find_explains_only_an_outage(tmp_path, cause, name):
+    events = (
+        CUT,
+        "n1 [ERROR] [MY-010544] [Repl] Failed to open the relay log './relay.000116' (relay_log_pos 468).",
+        "n1 [ERROR] [MY-011059] [Repl] Could not find target log file mentioned in applier metadata in the index",
+    )
+    assert recognize(tmp_path, events, cause, "mysql", {"sync_relay_log": "1"}) == name

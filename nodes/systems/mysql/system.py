@@ -2,13 +2,12 @@
 
 In MySQL, a node's log position is the number of its GTIDs. To clone a node, Acked starts it empty and lets it
 replay the primary's whole binary log. This needs no backup tool, and works while commits are blocked. Acked must
-therefore never purge the binary logs of MySQL.
+therefore never purge the binary logs of MySQL. If the primary was restored, its log begins where its dump ends, so
+the clone starts from that dump.
 
 In MariaDB, a node's log position is the sequence number of its last GTID, and a node is cloned from a dump.
 """
 
-import asyncio
-import contextlib
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
@@ -30,6 +29,7 @@ from harness.api.fault_scenario import (
     took_effect,
     writes_attempted,
 )
+from harness.api.interfaces import DependsOnVersion
 from harness.api.servers import WAIT_S, server_timeout, until
 from harness.api.steps import (
     Inject,
@@ -37,12 +37,14 @@ from harness.api.steps import (
 )
 from nodes.systems import known_bad, server_messages
 from nodes.systems.mysql import background
+from nodes.systems.mysql.archive import BinlogArchive
+from nodes.systems.mysql.backups import DUMP, BackupTools, DumpedServer
 from nodes.systems.mysql.configuration import MARIADB, MYSQL, REFUSAL, Flavor
 from nodes.systems.mysql.risks import find_risks, procedure
-from nodes.systems.mysql.server import BaseServer, BinlogServer
+from nodes.systems.mysql.server import BaseServer
 from nodes.systems.mysql.settings import UNFLUSHED_COMMITS, BaseSettings, BinlogOptions, BinlogSettings
-from nodes.systems.sql.account import DataDirectoryCache
-from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUpSystem, OperatedSystem
+from nodes.systems.sql.account import DataDirectoryCache, ServiceAccount
+from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpSystem, OperatedSystem
 
 
 def _lagging_replicas_crash(fault: str, timing: ScenarioTiming) -> Iterator[Step]:
@@ -72,7 +74,11 @@ _FAULT_SCENARIOS = {
         failover=True,
     ),
 }
-_OPERATIONS: Mapping[str, Collection[api.Effect]] = {"stop_applying": (), "rotate_logs": ()}
+_OPERATIONS: Mapping[str, Collection[api.Effect]] = {
+    **BACKUP_OPERATIONS,
+    "stop_applying": (),
+    "rotate_logs": (),
+}
 _THRESHOLDS = api.Thresholds(
     low={"parameters": {"max_binlog_size": 64 * 1024, **background.LOW_DIRTY_PAGES}},
     middle={"parameters": {"max_binlog_size": 1024 * 1024, **background.MIDDLE_DIRTY_PAGES}},
@@ -80,7 +86,7 @@ _THRESHOLDS = api.Thresholds(
 _WORK = {**background.INNODB_WORK, api.BackgroundWork.LOG_REMOVAL: api.Counted.BY_ADAPTER}
 
 
-class BinlogSystem[ServerT: BinlogServer](OperatedSystem[ServerT]):
+class BinlogSystem[ServerT: DumpedServer](BackedUpSystem[ServerT], DependsOnVersion):
     """The base class of `mysql` and `mariadb`. A subclass sets `_flavor` and `_server`."""
 
     operations = _OPERATIONS
@@ -98,6 +104,9 @@ class BinlogSystem[ServerT: BinlogServer](OperatedSystem[ServerT]):
     modes = (api.Mode.ASYNC, api.Mode.SEMI_SYNC, api.Mode.SEMI_SYNC_MEMORY)
     _flavor: Flavor
     _server: type[ServerT]
+    _archive: BinlogArchive | None = None
+    _tools_advice: str
+    """How to get the backup tools."""
 
     def __init__(self, config: api.SystemConfig) -> None:
         super().__init__(config)
@@ -116,6 +125,17 @@ class BinlogSystem[ServerT: BinlogServer](OperatedSystem[ServerT]):
             return ()  # with skip_grant_tables, MariaDB accepts any password
         return super().require_password(password)
 
+    async def setup(self, cluster: api.Cluster) -> None:
+        if self.backups_planned and self._settings.has_binlog:
+            self._archive = BinlogArchive(lambda: (self._group.primary, self._group.epoch))
+        await super().setup(cluster)
+
+    def why_too_old(self, interface: type) -> str:
+        missing = [name for server in self._servers.values() for name in server.missing_tools]
+        if interface is not api.Backups or not missing:
+            return ""
+        return f"this build of {self.name} has no {missing[0]}: {self._tools_advice}"
+
     async def form(self) -> None:
         """Form the cluster, and wait until every replica has connected to the primary."""
         await super().form()
@@ -126,6 +146,8 @@ class BinlogSystem[ServerT: BinlogServer](OperatedSystem[ServerT]):
     async def disconnect(self) -> None:
         await self._monitor.stop()
         await super().disconnect()
+        if self._archive:  # only now can no promotion begin another term
+            await self._archive.stop()
 
     async def settings(self, node: str) -> Sequence[api.ServerSetting]:
         rows = await self._servers[node].admin.execute("SHOW GLOBAL VARIABLES")
@@ -168,15 +190,21 @@ class BinlogSystem[ServerT: BinlogServer](OperatedSystem[ServerT]):
 
     async def _make_server(self, machine: api.Machine, password: str) -> ServerT:
         server = self._server(machine, self._settings, password, self._empty)
+        server.archive = self._archive
         await server.set_up()
         return server
+
+    async def _recover(self, server: ServerT, name: str) -> api.Restore:
+        return await server.recover(name)
 
 
 _QUICK = ("--innodb-redo-log-capacity=32M", "--innodb-log-writer-threads=0", "--auto-generate-certs=0")
 _MYSQL_APPLIED = "SELECT GTID_SUBSET(%s, @@gtid_executed)"
+_ORIGIN = "origin.sql"
+"""The file in a data directory that keeps the dump from which the directory was made, if there is one."""
 
 
-class MySQLServer(BinlogServer):
+class MySQLServer(DumpedServer):
     """The MySQL server of one node."""
 
     user = "daemon"  # conda-forge's package creates no user, and this one exists on every Linux system
@@ -187,11 +215,40 @@ class MySQLServer(BinlogServer):
         "--innodb-flush-log-at-trx-commit=0",
         "--innodb-doublewrite=0",
     )
+    tools = BackupTools(dump="mysqldump", client="mysql", binlog="mysqlbinlog")
+    _select_gtids = "SELECT @@gtid_executed"
+    _skip_gtids = "--exclude-gtids"
 
     async def clone(self, primary: api.Machine) -> None:
+        source = ServiceAccount(primary, self.user, {})
+        await source.make_home()
+        if await source.has(f"data/{_ORIGIN}"):
+            await self.account.run("mkdir", "-p", "clone")
+            await self.account.upload(f"clone/{DUMP}", await source.download(f"data/{_ORIGIN}"))
+            await self.restore("clone")
+        else:
+            await self._replace_by_empty()
+            await self._install_new()
+
+    async def _replace_by_empty(self) -> None:
         await self.account.run("rm", "-rf", "data")  # the disk has no room for two data directories
         await self._create_empty()
-        await self._install_new()
+
+    async def _create_for(self, name: str) -> None:
+        await self._replace_by_empty()
+        await self.account.run("cp", f"{name}/{DUMP}", f"new/{_ORIGIN}")
+
+    def _dump_options(self) -> Sequence[str]:
+        # Before 8.0.32, only --source-data makes the GTIDs agree with the snapshot.
+        gtids = ("--set-gtid-purged=ON", "--source-data=2")
+        options = gtids if self._settings.has_binlog else ("--set-gtid-purged=OFF",)
+        return ("--get-server-public-key", *options)
+
+    def _position_of(self, gtids: str) -> int:
+        return _count(gtids)
+
+    async def _unlogged(self) -> int:
+        return _count(await self.admin.value("SELECT @@gtid_purged"))
 
     async def _initialize(self, *options: str) -> None:
         schema = f"--init-file={self.account.home}/schema.sql"
@@ -225,6 +282,7 @@ class MySQLSystem(BinlogSystem[MySQLServer]):
     read_config = MYSQL.dialect.read
     _flavor = MYSQL
     _server = MySQLServer
+    _tools_advice = "add MySQL's client programs, or remove the release and run `acked system install` again"
 
 
 def _count(gtids: str) -> int:
@@ -232,7 +290,6 @@ def _count(gtids: str) -> int:
 
 
 _MARIADB_OPERATIONS = {
-    **BACKUP_OPERATIONS,
     **BinlogSystem.operations,
     "use_file_positions": (),
     "purge_logs": (),
@@ -241,12 +298,6 @@ _MARIADB_WORK = {**_WORK, api.BackgroundWork.SNAPSHOT_TRANSFER: api.Counted.BY_A
 _PURGED = "required binlog files have been purged"
 """A part of the error with which a primary refuses a replica that is too far behind."""
 
-_LOAD = """
-SET sql_log_bin = 0;
-source {dump}
-SET @position = @@gtid_slave_pos;
-SET GLOBAL gtid_binlog_state = @position;
-"""
 _MARIADB_APPLIED = "SELECT CAST(CONCAT('0', SUBSTRING_INDEX(@@gtid_slave_pos, '-', -1)) AS UNSIGNED) >= %s"
 _IDLE = (
     "SELECT COUNT(*) = 0 FROM information_schema.processlist"
@@ -267,34 +318,23 @@ class MariaDBPrograms[SettingsT: BaseSettings](BaseServer[SettingsT]):
         await self._run("mariadb-install-db", *options, *own)
 
 
-class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServer):
+class MariaDBServer(MariaDBPrograms[BinlogSettings], DumpedServer):
     """The MariaDB server of one node."""
 
-    async def back_up(self, source: api.Machine, name: str) -> None:
-        snapshot = ("--single-transaction", "--master-data", "--gtid", "--result-file=partial")
-        login = (f"--host={source.address}", f"--port={self._port}", "--user=operator")
-        await self._run("mariadb-dump", *login, *snapshot, "acked")
-        await self.account.run("mv", "partial", name)
-
-    async def restore(self, name: str) -> None:
-        """Load a dump into a new data directory, using a temporary server that clients cannot reach."""
-        await self._create_empty()
-        server = await self._launch("new", "--skip-networking", f"--socket={self.account.home}/socket")
-        client = ("mariadb", "--socket=socket", "--user=operator", "--abort-source-on-error", "acked")
-        while server.returncode is None:
-            await asyncio.sleep(0.2)
-            with contextlib.suppress(api.NodeError):
-                await self._run(*client, "--execute=DO 1")
-                break
-        await self._run(*client, stdin=_LOAD.format(dump=name))
-        await server.stop(grace_s=WAIT_S)
-        await self._install_new()
-        await self.account.run("rm", name)
+    tools = BackupTools(dump="mariadb-dump", client="mariadb", binlog="mariadb-binlog")
+    _select_gtids = "SET @dumped = @@gtid_slave_pos; SET GLOBAL gtid_binlog_state = @dumped; SELECT @dumped"
+    _skip_gtids = "--start-position"
 
     async def demote(self, successor: api.Machine) -> int:
         position = await super().demote(successor)
         await self.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
         return position
+
+    def _dump_options(self) -> Sequence[str]:
+        return ("--master-data", "--gtid") if self._settings.has_binlog else ()
+
+    def _position_of(self, gtids: str) -> int:
+        return _sequence(gtids)
 
     async def _logged(self) -> int:
         return _sequence(await self.admin.value("SELECT @@gtid_binlog_pos"))
@@ -312,7 +352,7 @@ class MariaDBServer(MariaDBPrograms[BinlogSettings], BinlogServer, BackedUpServe
         return f"CHANGE MASTER TO {options}, master_use_gtid = slave_pos"
 
 
-class MariaDBSystem(BinlogSystem[MariaDBServer], BackedUpSystem[MariaDBServer]):
+class MariaDBSystem(BinlogSystem[MariaDBServer]):
     """MariaDB 10.11, with a primary and replicas that use GTID replication."""
 
     name = "mariadb"
@@ -322,6 +362,7 @@ class MariaDBSystem(BinlogSystem[MariaDBServer], BackedUpSystem[MariaDBServer]):
     read_config = MARIADB.dialect.read
     _flavor = MARIADB
     _server = MariaDBServer
+    _tools_advice = "put it next to the server's other programs"
 
     async def use_file_positions(self, node: str) -> str:
         """Turn off GTIDs on a replica until the next failover, so that it keeps its relay log when it restarts."""
@@ -339,6 +380,8 @@ class MariaDBSystem(BinlogSystem[MariaDBServer], BackedUpSystem[MariaDBServer]):
         start = await admin.value("SELECT BINLOG_GTID_POS(%s, 4)", oldest_kept)
         if start is None or _sequence(start) > await self._applied_everywhere():
             raise api.OperationFailed("a replica may still need the older binary logs")
+        if self._archive:  # the primary has applied these logs too, so they are in the archive afterwards
+            await self._archive.copy()
         return await self._count_removed_logs(node, f"PURGE BINARY LOGS TO '{oldest_kept}'")
 
     async def _is_stranded(self, replica: str, primary: str) -> bool:

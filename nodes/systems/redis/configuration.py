@@ -321,12 +321,13 @@ def line(name: str, value: object) -> str:
     return f"{name} {value}\n" if value else f'{name} ""\n'
 
 
-_WRITTEN = (
+AOF_WRITTEN = (
     "aof_enabled:1",
     "aof_rewrite_in_progress:0",
     "aof_rewrite_scheduled:0",
     "aof_last_bgrewrite_status:ok",
 )
+"""What INFO shows once a running server has written its first append-only file."""
 _WITHOUT_CONFIG = (
     ". If rename-command has renamed CONFIG, type that name. If it has removed CONFIG, first delete that line,"
     " run SHUTDOWN SAVE, and start the server again"
@@ -347,7 +348,7 @@ def procedure(system: str, fix: Fix, *, renames: bool) -> Procedure:
     append = f"On every node, append this file to {system}.conf"
     if values.pop("appendonly", None):
         warning = "If a server restarts with the line below before step 2 is complete, it loses all its data"
-        instructions.append(("On every node, repeat INFO persistence until it shows:", *_WRITTEN))
+        instructions.append(("On every node, repeat INFO persistence until it shows:", *AOF_WRITTEN))
         instructions.append((f"{append}, and then append the line below. {warning}:", "appendonly yes"))
     else:
         instructions.append((f"{append}.",))

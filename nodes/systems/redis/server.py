@@ -4,7 +4,7 @@ import contextlib
 import ipaddress
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from itertools import starmap
 from typing import Any
 
@@ -50,13 +50,25 @@ class RedisServer:
         self.program = program
         self.port = port
         self.directory = f"{machine.directory}/redis"
-        self._file = f"{self.directory}/redis.conf"
+        self.file = f"{self.directory}/redis.conf"
         self._parameters = parameters
         self.password = password
 
+    @property
+    def has_append_only_file(self) -> bool:
+        return self._parameters.values["appendonly"].lower() == "yes"
+
+    @property
+    def snapshot_path(self) -> str:
+        return f"{self.directory}/{self._parameters.written.get('dbfilename', 'dump.rdb')}"
+
+    def tool(self, name: str) -> str:
+        """Return the path of a program that accompanies the server, such as "cli" for `redis-cli`."""
+        return f"{self.program.removesuffix('server')}{name}"
+
     async def has_data(self) -> bool:
         """Return whether redis.conf exists. A server without persistence may have no data files."""
-        return await self.machine.exists(self._file)
+        return await self.machine.exists(self.file)
 
     async def start(self, primary: Machine) -> Process:
         """Start the server as a replica of `primary`, or as the primary itself."""
@@ -65,7 +77,7 @@ class RedisServer:
 
     async def restart(self) -> Process:
         """Start the server in the role that its configuration file names."""
-        return await self.machine.start(PROCESS, [self.program, self._file])
+        return await self.machine.start(PROCESS, [self.program, self.file])
 
     async def kill(self) -> None:
         if not isinstance(self.machine, NamedProcesses):
@@ -116,6 +128,10 @@ class RedisServer:
                 raise
         return await self.inspect()  # a rewrite has replaced the files during the check
 
+    async def check_snapshot(self) -> Inspection:
+        """Check the file `snapshot_path`. Raises UnsupportedCheck or NodeError."""
+        return await self._check_file(self.snapshot_path)
+
     async def _check_files(self, paths: Sequence[str]) -> Inspection | None:
         inspection = None
         for path in paths:
@@ -125,7 +141,7 @@ class RedisServer:
         return inspection
 
     async def _data_files(self) -> list[str]:
-        if self._parameters.values["appendonly"].lower() != "yes":
+        if not self.has_append_only_file:
             return await self._find("*.rdb")
         manifests = await self._find("*.manifest")
         if not manifests:  # version 6 has a single file
@@ -144,7 +160,7 @@ class RedisServer:
         return paths.decode().splitlines()
 
     async def _check_file(self, path: str) -> Inspection:
-        program = f"{self.program.removesuffix('server')}check-{path.rpartition('.')[2]}"
+        program = self.tool("check-aof" if path.endswith(".aof") else "check-rdb")
         tool = program.rpartition("/")[2]
         try:
             result = await self.machine.run([program, path])
@@ -185,7 +201,7 @@ class RedisServer:
             for directive in self._parameters.lines
             if directive.name not in _PASSWORDS
         )
-        await write_file(self.machine, self._file, "".join(starmap(line, (*own.items(), *given))))
+        await write_file(self.machine, self.file, "".join(starmap(line, (*own.items(), *given))))
 
 
 def quoted(text: str) -> str:
@@ -217,6 +233,13 @@ class SentinelGroup:
         self._port = port
         self._silence_ms = round(silence_s * 1000)
         self._newest = (next(iter(servers)), 0)
+        self._first_epoch = 0
+        """The epoch with which a new Sentinel starts."""
+
+    @property
+    def primary(self) -> str:
+        """The most recent known primary."""
+        return self._newest[0]
 
     async def start(self, node: str) -> None:
         """Start the server and its Sentinel. A node with an empty disk follows the most recent known primary."""
@@ -227,7 +250,7 @@ class SentinelGroup:
         if await machine.exists(file):
             await server.restart()
         else:
-            primary = self._servers[self._newest[0]].machine
+            primary = self._servers[self.primary].machine
             await server.start(primary)
             lines = [
                 f"bind {machine.address}",
@@ -237,6 +260,7 @@ class SentinelGroup:
                 f"sentinel monitor {_SERVICE} {primary.address} {server.port} {len(self._servers) // 2 + 1}",
                 f"sentinel down-after-milliseconds {_SERVICE} {self._silence_ms}",
                 f"sentinel failover-timeout {_SERVICE} {2 * self._silence_ms}",
+                f"sentinel config-epoch {_SERVICE} {self._first_epoch}",
             ]
             if self._password:
                 lines.append(f"requirepass {quoted(self._password)}")
@@ -262,6 +286,15 @@ class SentinelGroup:
 
         await until("the Sentinels to find each other", complete, timeout_s=None)
         await until("the Sentinels to leave TILT mode", can_fail_over, timeout_s=None)
+
+    async def restore_cluster[T](self, restore: Callable[[], Awaitable[T]]) -> T:
+        """Like `ReplicaGroup.restore_cluster`. The Sentinels are new too, and start in the next epoch."""
+        result = await restore()
+        machine = self._servers[self.primary].machine
+        await machine.flush(machine.directory, file_system=True)
+        self._first_epoch = self._newest[1] + 1
+        self._newest = (self.primary, self._first_epoch)
+        return result
 
     async def view(self, node: str) -> tuple[str, int]:
         """Return the primary and epoch according to the Sentinel on `node`, or the latest known if it is down."""

@@ -26,7 +26,7 @@ from harness.api.servers import (
 )
 from nodes.systems import known_bad, server_messages
 from nodes.systems.configuration import Parameters, is_on, roles
-from nodes.systems.redis import configuration, directives
+from nodes.systems.redis import configuration, directives, snapshots
 from nodes.systems.redis.client import RedisClient, ReplicaWait
 from nodes.systems.redis.configuration import procedure
 from nodes.systems.redis.server import PROCESS, OperatedGroup, RedisServer, SentinelGroup, node_at
@@ -65,7 +65,12 @@ class _Options(ReleaseOptions, frozen=True):
 
 
 class RedisSystem(
-    SystemWithBuild, api.ServerConfiguration, api.ManualFailover, api.LogComparison, api.Switchover
+    SystemWithBuild,
+    api.ServerConfiguration,
+    api.ManualFailover,
+    api.LogComparison,
+    api.Switchover,
+    api.Backups,
 ):
     """A Redis primary and its replicas. The first node starts as the primary."""
 
@@ -261,6 +266,15 @@ class RedisSystem(
     async def save_snapshot(self, node: str) -> str:
         """Start a snapshot with `BGSAVE`."""
         return str(await self._servers[node].ask("BGSAVE"))
+
+    async def take_backup(self, node: str) -> bytes:
+        return await snapshots.take(self._servers[node])
+
+    async def restore_cluster(self, backup: bytes) -> api.Restore:
+        self._primary_epochs.clear()
+        return await self._group.restore_cluster(
+            lambda: snapshots.restore(self._servers[self._group.primary], backup)
+        )
 
     def client(self, node: str) -> RedisClient:
         server = self._servers[node]

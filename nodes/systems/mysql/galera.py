@@ -17,6 +17,7 @@ import contextlib
 import re
 import signal
 from collections.abc import Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
 
 from msgspec.structs import replace
 
@@ -230,9 +231,9 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         own = {name: endpoint(self.machine, port) for name, port in self._settings.ports.items()}
         listening = {"gmcast.listen_addr": f"tcp://{own['group']}", "ist.recv_addr": own["ist"]}
         peers = ",".join(endpoint(machine, self._settings.ports["group"]) for machine in machines)
+        await self._settings.build.program(self.machine, _PROVIDER)
         self._options = (
             *(f"--bind-address={self.machine.address}", f"--port={self._port}"),
-            f"--wsrep-provider={await self._settings.build.program(self.machine, _PROVIDER)}",
             f"--wsrep-provider-options={join_options(_PROVIDER_DEFAULTS | self._settings.provider | listening)}",
             *(f"--wsrep-cluster-address=gcomm://{peers}", f"--wsrep-node-name={self.machine.name}"),
             *(f"--wsrep-node-address={own['group']}", f"--wsrep-node-incoming-address={self.endpoint}"),
@@ -308,7 +309,8 @@ class GaleraServer(MariaDBPrograms[GaleraSettings]):
         if self.bootstraps and await self._state_matches("^safe_to_bootstrap: 0"):
             await self.account.run("sed", "-i", "s/^safe_to_bootstrap: 0/safe_to_bootstrap: 1/", _STATE)
             self._on_repair(self.machine.name, "set safe_to_bootstrap to 1 in grastate.dat")
-        command = (*self._command("data"), *self._options)
+        provider = self._settings.build.current(self.machine, PurePosixPath(_PROVIDER).name)
+        command = (*self._command("data"), f"--wsrep-provider={provider}", *self._options)
         start_position = await self._recover(command)
         if await self._forget_old_cluster():
             start_position = []

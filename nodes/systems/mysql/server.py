@@ -14,12 +14,12 @@ from typing import Any
 
 import aiomysql
 
-from harness.api import Inspection, Machine, NodeError, NodeStatus, Process, Role
+from harness.api import Inspection, Machine, MissingError, NodeError, NodeStatus, Process, Role
 from harness.api.configuration import Configuration
 from harness.api.servers import WAIT_S
 from nodes.systems import unknown_options
 from nodes.systems.mysql.client import CREATE_TABLE, MYSQL_SYNTAX, TABLE, MySQLClient
-from nodes.systems.mysql.configuration import applies_to_version
+from nodes.systems.mysql.configuration import applies_to_version, filter_for_version
 from nodes.systems.mysql.settings import CONNECT_RETRY_S, BaseSettings, BinlogSettings
 from nodes.systems.sql.account import COMMAND_S, DataDirectoryCache, ServiceAccount
 from nodes.systems.sql.connections import AdminPool
@@ -79,6 +79,12 @@ class BaseServer[SettingsT: BaseSettings](abc.ABC):
         lines = self._settings.parameters.lines
         lines[:] = (line for line in lines if applies_to_version(line.origin, version))
         files = self._settings.files
+        upgrade = self._settings.build.next_version(self.machine.name)
+        if files and upgrade and filter_for_version(files, version) != filter_for_version(files, upgrade):
+            raise MissingError(
+                f"{files.label} has option groups that only one of the two versions reads: "
+                "merge them into [mysqld], or unset upgrade_to"
+            )
         # `answers` is empty until a server has run with the user's files, so only that first server checks them.
         if files and not files.answers:
             await self._check_options(files, version)

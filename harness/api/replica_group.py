@@ -15,6 +15,9 @@ recognize that, the group clones such a replica again.
 In a switchover, the old primary is not killed. It stops acknowledging writes, sends the rest of its log to its
 successor, and then follows the successor without being cloned.
 
+For the interface `Backups`, `restore_cluster` gives one node the restored data, and clones the others from it. For
+the interface `Membership`, `step_down`, `remove` and `add` take a node out of the group and bring it back.
+
 A *position* is the end of a node's log, as a number that can be compared between nodes. The *epoch* counts the
 primaries, starting at 1. To *clone* a node is to replace its data with a copy of the primary's. A node is *caught
 up* once it has reached the primary's position in the current epoch. A node that is *left alone* is not killed in a
@@ -116,6 +119,7 @@ class _Member:
         self.primary_epoch = (
             0  # the epoch in which it was the primary, or 0 if its data has since been replaced
         )
+        self.removed = False  # see `ReplicaGroup.remove`
         self.left_alone = False  # see `ReplicaGroup.leave_alone`
         self.problem = ""  # the last error that kept it from taking its role
         self.joining: asyncio.Task[None] | None = None
@@ -157,13 +161,12 @@ class _Member:
         if await self.machine.alive():
             await self.server.kill()
 
-    async def discard(self) -> None:
-        """Stop the server, and stop relying on its data."""
+    async def distrust(self) -> None:
+        """Stop relying on the node's data."""
         await self.interrupt()
         self.needs_clone = True
         self.caught_up = False
         self.primary_epoch = 0
-        await self.kill()
 
     async def join(self, primary: _Member, *, retry: bool) -> None:
         """Bring the node into its role. Without `retry`, an error is raised if the server has not started."""
@@ -402,6 +405,46 @@ class ReplicaGroup:
         require_methods(self._members[node].server, Demotable)
         await self._move_to(node, planned=True)
 
+    def members(self) -> tuple[str, ...]:
+        """Return the nodes that are not removed."""
+        return tuple(name for name, member in self._members.items() if not member.removed)
+
+    async def step_down(self, node: str) -> None:
+        """If `node` is the primary, switch over to the replica with the longest log, and let `node` follow it.
+
+        Raises OperationFailed if the node keeps its role.
+        """
+        if node != self.primary:
+            return
+        member = self._members[node]
+        require_methods(member.server, Demotable)
+
+        def choose(positions: Mapping[str, int]) -> str | None:
+            # The second choice also sees the demoted primary, and a failover may have preceded the first.
+            replicas = [name for name in positions if name != node and self.caught_up(name)]
+            return max(replicas, key=positions.__getitem__) if replicas and node == self.primary else None
+
+        if not member.running or not await self._fail_over(choose, planned=True):
+            raise OperationFailed(f"{node} is the primary, and cannot hand over to a replica")
+        if member.joining:
+            await asyncio.wait({member.joining}, timeout=WAIT_S)
+
+    async def remove(self, node: str) -> None:
+        """Stop managing a replica until `add` is called. It is never promoted, and its server is left as it is.
+
+        Raises OperationFailed if the node is the primary.
+        """
+        member = self._members[node]
+        async with self._lock:
+            if node == self.primary:
+                raise OperationFailed(f"{node} is the primary")
+            member.removed = True
+            await member.distrust()
+
+    def add(self, node: str) -> None:
+        """Undo `remove` for a node that is down. It is cloned after its next `start`."""
+        self._members[node].removed = False
+
     def leave_alone(self, *nodes: str) -> None:
         """Stop monitoring and fencing these nodes until `take_back` is called.
 
@@ -440,7 +483,8 @@ class ReplicaGroup:
             affected = list(self._members.values()) if node == self.primary else [member]
             try:
                 for outdated in affected:
-                    await outdated.discard()
+                    await outdated.distrust()
+                    await outdated.kill()
                 await self._give_data(member, replace)
             finally:
                 self._join(*affected)
@@ -455,7 +499,7 @@ class ReplicaGroup:
         async with self._lock:
             for member in self._members.values():
                 await member.close()
-                await member.discard()
+                await member.distrust()
             return await self._give_data(self._members[self.primary], restore)
 
     async def disconnect(self) -> None:
@@ -492,7 +536,7 @@ class ReplicaGroup:
 
     def _join(self, *members: _Member) -> None:
         for member in members:
-            if member.up:
+            if member.up and not member.removed:
                 joining = member.join(self._members[self.primary], retry=self._formed)
                 member.joining = asyncio.create_task(joining)
 

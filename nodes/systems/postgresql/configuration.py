@@ -39,6 +39,11 @@ LEVEL = "synchronous_commit"
 SENDERS = "max_wal_senders"
 SLOTS = "max_replication_slots"
 DELAY = "recovery_min_apply_delay"
+ARCHIVE_MODE = "archive_mode"
+ARCHIVE_TIMEOUT = "archive_timeout"
+
+NEVER_ARCHIVED = "was never archived, although later files were"
+"""Acked's `restore_command` logs this after the name of a file that is a gap in the archive."""
 
 REFUSAL = (
     r"(?:LOG|FATAL|HINT): +((?:invalid value|unrecognized conf|parameter \"|Available values|Valid units"
@@ -47,6 +52,7 @@ REFUSAL = (
 """Matches the line with which a server rejects its configuration. Group 1 is the reason."""
 
 _MANUAL = "https://www.postgresql.org/docs/current/"
+_DURATION = r"[0-9]{1,10}(\.[0-9]+)? *(us|ms|s|min|h|d)?"
 _LINE = re.compile(
     r"(?P<name>[A-Za-z_][\w.$]{0,127})(?:\s*=\s*|\s+|(?='))"
     r"(?:'(?P<quoted>(?:[^'\\]|\\.|'')*)'|(?P<bare>[\w.:/+-]+))\s*(?:#.*)?",
@@ -143,7 +149,8 @@ DIALECT = Dialect(
     },
     texts={
         NAMES: r'[\w \t,()"*$./:@-]{0,1000}',
-        "wal_.*_(timeout|delay|interval)|recovery_min_apply_delay": r"[0-9]{1,10}(\.[0-9]+)? *(us|ms|s|min|h|d)?",
+        f"wal_.*_(timeout|delay|interval)|{DELAY}|{ARCHIVE_TIMEOUT}": _DURATION,
+        ARCHIVE_MODE: WORD,
         f"{SENDERS}|{SLOTS}": "[0-9]{1,6}",
         "wal_consistency_checking": "[a-z0-9_, ]{0,200}",
         "file_(copy|extend)_method|session_replication_role": WORD,
@@ -155,8 +162,8 @@ DIALECT = Dialect(
         # Extensions, logging, debugging, and features that need the user's host.
         r".*\..*|(sys)?log_.*|logging_collector|debug_(?!io_direct).*|trace_.*|jit.*|lc_.*|bonjour.*|krb_.*|event_source"
         # Archives, libraries and tablespaces that the nodes lack, and the replication that Acked sets up itself.
-        r"|archive_.*|recovery_target.*|primary_.*|.*_libraries|.*_tablespaces?|exit_on_error|.*_auth_delay"
-        r"|hot_standby|sync_replication_slots|synchronized_.*"
+        r"|archive_(?!mode$|timeout$).*|recovery_target.*|primary_.*|.*_libraries|.*_tablespaces?"
+        r"|exit_on_error|.*_auth_delay|hot_standby|sync_replication_slots|synchronized_.*"
         # Limits on Acked's connections, sizes that may not fit a test machine, and obsolete names.
         r"|(max|reserved)_connections|default_transaction_.*|db_user_namespace|allow_alter_system"
         r"|huge_page.*|.*_buffers|.*shared_memory.*|max_stack_depth|temp_file_limit|wal_keep_segments"
@@ -260,6 +267,20 @@ def standby_risks(values: Mapping[str, str]) -> Iterator[Risk]:
     elif "*" in values[NAMES]:
         effect = "Any replication client may confirm a commit, even one that cannot be promoted."
         yield Risk(setting=NAMES, effect=effect, replicas=True, source=source)
+
+
+def archive_risks(values: Mapping[str, str]) -> Iterator[Risk]:
+    """Yield the risk of a WAL archive to which only the primary writes."""
+    if is_on(values.get(ARCHIVE_MODE)):
+        yield Risk(
+            setting=ARCHIVE_MODE,
+            effect="A promoted standby does not archive the WAL that the old primary has left unarchived. "
+            "A restore ends at that gap.",
+            log=NEVER_ARCHIVED,
+            fix={f"parameters.{ARCHIVE_MODE}": "always"},
+            replicas=True,
+            source=f"{_MANUAL}warm-standby.html#CONTINUOUS-ARCHIVING-IN-STANDBY",
+        )
 
 
 OPERATIONAL_RISKS = (

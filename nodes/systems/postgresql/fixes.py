@@ -9,10 +9,10 @@ import yaml
 
 from harness.api.configuration import Fix, Procedure
 from nodes.systems.configuration import FLUSH_INSTRUCTION, parameters_of
-from nodes.systems.postgresql.configuration import LEVEL, NAMES, line
+from nodes.systems.postgresql.configuration import ARCHIVE_MODE, LEVEL, NAMES, line
 from nodes.systems.postgresql.settings import PostgresSettings
 
-_NEED_RESTART = {"data_sync_retry", "ignore_invalid_pages"}
+_NEED_RESTART = {ARCHIVE_MODE, "data_sync_retry", "ignore_invalid_pages"}
 _COUNT = "SELECT count(*) FROM pg_stat_replication WHERE "
 _STREAMS = "state = 'streaming';"
 _CONFIRMS = "sync_state IN ('sync', 'quorum');"
@@ -23,6 +23,7 @@ _AFTERWARDS = {
         ("zero_damaged_pages", "ignore_checksum_failure", "ignore_invalid_pages"),
         "A damaged page stops the query or the recovery that reads it.",
     ),
+    ARCHIVE_MODE: "The standbys also run archive_command. It must succeed if the archive has an identical file.",
     "check_timeline": "The cluster has no primary while only nodes of an older timeline are up.",
     "data_sync_retry": "A server stops when a flush fails.",
     "full_page_writes": "The primary writes more WAL.",

@@ -229,8 +229,7 @@ class PostgresNode:
 
     async def wal_start(self) -> int:
         """Return the offset at which the oldest WAL segment of the server begins."""
-        name = await self.admin.value(_OLDEST_SEGMENT)
-        return (int(name[:8], 16) << 32) + int(name[8:], 16) * SEGMENT
+        return segment_number(await self.admin.value(_OLDEST_SEGMENT)) * SEGMENT
 
     def _conninfo(self, user: str, machine: Machine | None = None) -> str:
         return f"{self._address_of(machine or self.machine)} user={user} password={self._password}"
@@ -283,6 +282,17 @@ async def prepare_cluster(
     without_fsync = () if flush else ("-F",)
     single = ("--single", *without_fsync, "-D", directory, "--exit_on_error=on", "postgres")
     await account.run(f"{programs}/postgres", *single, stdin="\n".join(statements))
+
+
+def parse_lsn(lsn: str) -> int:
+    """Convert a log sequence number such as 0/16B3748 to an offset in the WAL."""
+    high, _, low = lsn.partition("/")
+    return (int(high, 16) << 32) + int(low, 16)
+
+
+def segment_number(name: str) -> int:
+    """Return the number of a WAL segment, which the last 16 digits of its name encode."""
+    return int(name[-16:-8], 16) * (2**32 // SEGMENT) + int(name[-8:], 16)
 
 
 def record_end(inserted: int) -> int:

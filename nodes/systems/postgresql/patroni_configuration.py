@@ -265,6 +265,7 @@ DIALECT = replace(
         **_FOR_SERVER,
         r"patroni\..*": "-?[0-9]{1,18}|on|off|yes|no|true|false|quorum",
     },
+    left_out=f"{configuration.DIALECT.left_out}|archive_.*",  # Acked restores no cluster of Patroni
     rules=_RULES,
     unchecked=f"{configuration.DIALECT.unchecked}|{_RULES['include'].names}",
 )

@@ -18,13 +18,26 @@ from msgspec import Meta
 from harness.api import Failover, IsolationLevel, Mode, SettingError, SystemConfig, contract_for
 from harness.api.configuration import Fix, OmittedSetting
 from harness.api.servers import timeout_s
-from nodes.systems.configuration import SINGLE_NODE_ADVICE, Dialect, Parameters
-from nodes.systems.postgresql.configuration import DELAY, DIALECT, LEVEL, NAMES, SENDERS, SLOTS, commit_level
+from nodes.systems.configuration import SINGLE_NODE_ADVICE, Dialect, Parameters, is_on
+from nodes.systems.postgresql.configuration import (
+    ARCHIVE_MODE,
+    ARCHIVE_TIMEOUT,
+    DELAY,
+    DIALECT,
+    LEVEL,
+    NAMES,
+    SENDERS,
+    SLOTS,
+    commit_level,
+)
 from nodes.systems.releases import Build, ReleaseOptions
 from nodes.systems.sql.system import SqlSettings
 
 _PRESETS = {"wal_receiver_timeout": "5s", "wal_sender_timeout": "5s", "wal_retrieve_retry_interval": "200ms"}
 """Short timeouts, so that replication resumes soon after a fault is healed."""
+
+_ARCHIVE_PRESETS = {ARCHIVE_MODE: "always", ARCHIVE_TIMEOUT: "1s"}
+"""The standbys archive too, so a failover leaves no gap. The timeout gives a short run several segments."""
 
 UNFLUSHED_COMMITS = {LEVEL: "off", "wal_writer_delay": "10s"}
 """Parameters with which a crash loses the latest commits. Unlike `fsync = off`, they cannot corrupt data."""
@@ -94,6 +107,7 @@ class PostgresSettings(SqlSettings):
     ) -> None:
         self.ports = options.chosen_ports(server=5432, **ports)
         self.unflushed_setup = config.unflushed_setup
+        self._has_files = config.configuration is not None
         mode = config.mode
         standbys = len(config.nodes) - 1
         fixed_k = {Mode.ASYNC: 0, Mode.QUORUM: len(config.nodes) // 2, Mode.SYNC: standbys}
@@ -149,11 +163,32 @@ class PostgresSettings(SqlSettings):
         )
 
     @property
-    def backups_can_stream(self) -> bool:
-        """Whether each standby can have a second WAL sender and a slot, with which a backup streams the WAL."""
+    def standbys_archive(self) -> bool:
+        """Whether `archive_mode` makes the standbys archive their WAL, in addition to the primary."""
+        return self.parameters.written.get(ARCHIVE_MODE, "").lower() == "always"
+
+    def use_archive(self, command: str) -> bool:
+        """Make the servers archive with `command`, unless the user has turned that off. Return whether they do."""
+        parameters = self.parameters
+        for name, value in _ARCHIVE_PRESETS.items():
+            if not self._has_files and name not in parameters.written:
+                parameters.force(name, value, "for a restore")
+        parameters.force("archive_command", command, "for a restore")
+        return self.standbys_archive or is_on(parameters.written.get(ARCHIVE_MODE))
+
+    def use_no_archive(self) -> None:
+        """Turn off the archiving in the user's files. Without their command, the servers could remove no WAL."""
+        written = self.parameters.written
+        if self._has_files and written.keys().isdisjoint(("archive_command", "archive_library")):
+            for name in filter(written.__contains__, _ARCHIVE_PRESETS):
+                self.parameters.force(name, "0", "because the run takes no backup")
+
+    def can_stream_wal(self, *, for_clone: bool) -> bool:
+        """Return whether a base backup can have a second WAL sender and a slot, with which it streams the WAL."""
         standbys = len(self.contract.nodes) - 1
+        others = 0 if for_clone else 1
         # The sender of a standby's previous connection may still exist while the standby is cloned.
-        needed = {SENDERS: 3 * standbys, SLOTS: standbys}
+        needed = {SENDERS: 3 * standbys + 2 * others, SLOTS: standbys + others}
         limits = {name: self.parameters.written.get(name, "") for name in needed}
         return all(int(limit) >= needed[name] for name, limit in limits.items() if limit.isdecimal())
 
@@ -211,6 +246,7 @@ class PostgresSettings(SqlSettings):
 
 
 _COUNTED = re.compile(r"(?:(?:ANY|FIRST)\s+)?([0-9]{1,4})\s*\((.+)\)", re.IGNORECASE | re.DOTALL)
+_NAME = re.compile(r'"[^"]+"|[^\s,"]+')
 _ARCHIVER = re.compile(
     r"barman|receive.?(wal|xlog)|recvlogical|hoard|pgmoneta|wal.?g(?![a-z])|backrest|probackup|archiver|wal.?archive|debezium"
 )
@@ -229,28 +265,53 @@ class StandbyNames:
         counted = _COUNTED.fullmatch(self._setting)
         self.count = int(counted[1]) if counted else int(bool(self._setting))
         self._list = counted[2] if counted else self._setting
-        matches = re.findall(r'"([^"]+)"|([^\s,"]+)', self._list)
-        self._listed = list(dict.fromkeys((quoted or bare).lower() for quoted, bare in matches))
+        self._listed = list(dict.fromkeys(name.strip('"').lower() for name in _NAME.findall(self._list)))
         # The listed names that are not names of test nodes, such as those of the user's own standbys.
         self._foreign = [name for name in self._listed if name != "*" and name not in nodes]
         self.archivers = list(filter(_ARCHIVER.search, self._listed))
         """The listed names that look like WAL archivers or similar tools, rather than standbys."""
         self._primary = nodes[0]
+        self._removed: set[str] = set()
         self.current = {node: node for node in nodes}
         """The `application_name` of each node, as last returned by `assign`."""
+
+    @property
+    def setting(self) -> str:
+        """The value for the servers, which does not list the nodes that are removed from the cluster."""
+        if not self._removed.intersection(self._listed):
+            return self._setting
+        kept = [name for name in _NAME.findall(self._list) if name.strip('"').lower() not in self._removed]
+        return self._setting.replace(self._list, ", ".join(kept)) if kept else ""
+
+    def remove(self, node: str) -> None:
+        """Stop listing a node, and let `assign` give its name to another one."""
+        self._removed.add(node)
+        self._nodes.sort(key=lambda other: other == node)
+
+    def add(self, node: str) -> None:
+        """Undo `remove`. The other nodes keep their names."""
+        self._removed.discard(node)
+
+    def confirming_without(self, node: str, primary: str) -> int:
+        """Return how many standbys of `primary` could confirm a commit after the removal of `node`."""
+        standbys = set(self._nodes) - {node, primary} - self._removed
+        if "*" in self._listed:
+            return len(standbys)
+        return min(len(standbys), len(standbys.intersection(self._listed)) + len(self._foreign))
 
     def assign(self, primary: str) -> dict[str, str]:
         """Return the `application_name` of each node while `primary` is the primary."""
         if primary != self._primary:
             self._nodes.sort(key=lambda node: node == self._primary)
             self._primary = primary
-        free = (node for node in self._nodes if node != primary and node not in self._listed)
+        standbys = (node for node in self._nodes if node != primary and node not in self._removed)
+        free = (node for node in standbys if node not in self._listed)
         self.current = {node: node for node in self._nodes} | dict(zip(free, self._foreign, strict=False))
         return self.current
 
     def may_confirm(self, name: str) -> bool:
         """Return whether a standby with this name may confirm commits."""
-        return "*" in self._listed or name in self._listed
+        return "*" in self._listed or (name in self._listed and name not in self._removed)
 
     def unused(self) -> list[str]:
         """Return the listed names that no node has."""

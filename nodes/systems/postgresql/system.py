@@ -4,211 +4,35 @@ Acked itself initializes, starts, clones and promotes the servers. For failover 
 """
 
 import asyncio
-import re
-import signal
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
-from itertools import starmap
 
-import psycopg
 from msgspec.structs import replace
 
 from harness import api
-from harness.api import Machine, sharing
+from harness.api import Machine
 from harness.api.configuration import Deployment, Fix, Procedure, Risk
-from harness.api.servers import FAILOVER_AFTER_S, WAIT_S, FailoverAfter
-from harness.api.system import OnRepair
+from harness.api.servers import FAILOVER_AFTER_S, FailoverAfter
+from harness.tasks import cancel_and_wait
 from nodes.systems import known_bad, server_messages, unknown_options
 from nodes.systems.configuration import roles
-from nodes.systems.postgresql import background
-from nodes.systems.postgresql.client import PostgresClient
+from nodes.systems.postgresql import background, recovery, spool
+from nodes.systems.postgresql.archive import WalArchive
 from nodes.systems.postgresql.configuration import (
-    DELAY,
     DIALECT,
     NAMES,
     OPERATIONAL_RISKS,
     REFUSAL,
     UNSEEN_SETTINGS_RISK,
+    archive_risks,
     commit_risks,
     flushes_commits,
-    line,
     standby_risks,
 )
 from nodes.systems.postgresql.fixes import postgresql_procedure
-from nodes.systems.postgresql.node import (
-    INTENDED_PANIC,
-    SEGMENT,
-    PostgresNode,
-    alter_system,
-    initdb,
-    may_end_within_record,
-    packaged_program,
-    prepare_cluster,
-    promote_standby,
-)
+from nodes.systems.postgresql.node import INTENDED_PANIC, SEGMENT, may_end_within_record
+from nodes.systems.postgresql.server import PostgresServer
 from nodes.systems.postgresql.settings import UNFLUSHED_COMMITS, PostgresOptions, PostgresSettings
-from nodes.systems.sql.account import DataDirectoryCache
-from nodes.systems.sql.connections import AdminPool
-from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpServer, BackedUpSystem, FailoverKind
-
-_CHECKPOINT_BYTES = 114
-"""The minimum size of a checkpoint record in the WAL."""
-
-DELETE_UNUSABLE_LOCK_FILE = """
-[ -e "$0" ] || exit 0
-read -r pid < "$0"
-case $pid in
-  '' | *[!0-9]*) problem="is empty or damaged" ;;
-  *) [ "$pid" != $$ ] && kill -0 "$pid" 2> /dev/null || exit 0
-     problem="names the PID of another process" ;;
-esac
-rm "$0" && echo "$problem"
-"""
-"""A script that deletes the lock file `$0` and prints why, if PostgreSQL would refuse to start with it.
-
-PostgreSQL itself replaces the file of a process that no longer exists (see CreateLockFile in miscinit.c).
-"""
-
-
-class PostgresServer(PostgresNode, BackedUpServer):
-    """One server, with its files in `data`. Each start rewrites the configuration and undoes ALTER SYSTEM."""
-
-    _created = False
-    _process: api.Process
-
-    def __init__(
-        self, machine: Machine, settings: PostgresSettings, password: str, on_repair: OnRepair
-    ) -> None:
-        super().__init__(machine, settings, password)
-        self._on_repair = on_repair
-
-    async def start(self, primary: Machine) -> api.Process:
-        if not await self.has_data():
-            await self._create()
-        parameters = self._settings.parameters.written | {
-            "listen_addresses": self.machine.address,
-            "port": str(self._settings.ports["server"]),
-            "cluster_name": self.machine.name,
-            "primary_conninfo": "" if primary is self.machine else self._primary_conninfo(primary),
-        }
-        await self.account.write("data/postgresql.conf", "".join(starmap(line, parameters.items())))
-        await self.account.run("rm", "-f", "data/postgresql.auto.conf")
-        if problem := await self.account.run("sh", "-c", DELETE_UNUSABLE_LOCK_FILE, "data/postmaster.pid"):
-            what = (
-                f"deleted the lock file postmaster.pid, because PostgreSQL refuses to start if it {problem}"
-            )
-            self._on_repair(self.machine.name, what)
-        if primary is not self.machine and not await self.account.has("data/standby.signal"):
-            await self.account.run("dd", "if=/dev/null", "of=data/standby.signal", "conv=fsync")
-        await self.admin.close()
-        self._process = await self.account.start("postgres", f"{self.programs}/postgres", "-D", "data")
-        return self._process
-
-    async def stop(self) -> None:
-        """Request a fast shutdown, as the systemd units do. SIGTERM would wait for all clients to disconnect."""
-        await self.machine.terminate("postgres", by=signal.SIGINT)
-
-    async def demote(self, successor: Machine) -> int:
-        """Shut down cleanly, which sends all WAL to the standbys. Return the end of the shutdown checkpoint."""
-        try:
-            await self.stop()
-            await self._process.wait()
-        except asyncio.CancelledError:
-            await self.kill()  # a shutdown cannot be canceled
-            raise
-        control = await self.account.run("env", "LC_ALL=C", await self._tool("pg_controldata"), "data")
-        match = re.search(r"state: +shut down\n.*\n.*checkpoint location: +(\w+)/(\w+)", control)
-        if not match:
-            raise api.NodeError(f"{self.machine.name} has not shut down cleanly")
-        return (int(match[1], 16) << 32) + int(match[2], 16) + _CHECKPOINT_BYTES
-
-    async def kill(self) -> None:
-        # Kill the backends too, because they outlive the postmaster and could still acknowledge commits.
-        await self.account.kill("/postgres -D data", "postgres: ")
-
-    async def back_up(self, source: Machine, name: str) -> None:
-        program = await self._tool("pg_basebackup")
-        keepalives = "keepalives_idle=2 keepalives_interval=1 keepalives_count=3"
-        options = ["--checkpoint=fast", "--no-manifest", "--pgdata=partial"]
-        if not self._settings.unflushed_setup:  # `restore` flushes the backup
-            options.append("--no-sync")
-        if not self._settings.backups_can_stream:
-            options.append("--wal-method=fetch")
-        await self.account.run("rm", "-rf", name, "partial")
-        await self.account.run(program, *options, f"--dbname={self._address_of(source)} {keepalives}")
-        await self.account.run("mv", "partial", name)
-
-    async def restore(self, name: str) -> None:
-        await self.account.replace_data(name, flush=not self._settings.unflushed_setup)
-
-    async def clone(self, primary: Machine) -> None:
-        await super().clone(primary)
-        # If a commit was waiting for a standby during the backup, it stays invisible on the clone until another
-        # transaction ends on the primary. Run a transaction that changes no data to make it visible. It writes a
-        # message to the WAL, because its commit would otherwise be asynchronous, and the clone could reach the
-        # primary's flushed offset without it.
-        conninfo = self._conninfo("postgres", primary)
-        source = AdminPool(primary.name, lambda: PostgresClient(conninfo), psycopg.Error)
-        await source.execute(
-            "SELECT set_config('synchronous_commit', 'local', false), pg_logical_emit_message(true, 'acked', '')"
-        )
-        await source.close()
-
-    async def position(self) -> int:
-        if (flushed := (await self.status()).flushed) is None:
-            raise api.NodeError(f"{self.machine.name} is still replaying its own WAL")
-        return flushed
-
-    async def detach(self) -> None:
-        await self.set_parameter("primary_conninfo", "")
-        # PostgreSQL does not stop the WAL receiver while replay is delayed.
-        if DELAY in self._settings.parameters.written:
-            await self.set_parameter(DELAY, "0")
-        await self.admin.wait_for("the WAL receiver to end", "SELECT count(*) = 0 FROM pg_stat_wal_receiver")
-
-    async def promote(self) -> None:
-        await promote_standby(self.admin)
-
-    async def follow(self, primary: Machine) -> None:
-        if DELAY in self._settings.parameters.written:
-            await self.admin.execute(f"ALTER SYSTEM RESET {DELAY}", timeout_s=WAIT_S)
-        await self.set_parameter("primary_conninfo", self._primary_conninfo(primary))
-
-    async def reach(self, primary: Machine) -> None:
-        """Raise NodeError unless this node can connect to the server on `primary`."""
-        await self.account.run(await self._tool("pg_isready"), f"--dbname={self._address_of(primary)}")
-
-    async def _tool(self, name: str) -> str:
-        path = f"{self.programs}/{name}"
-        return path if await self.machine.exists(path) else await packaged_program(self.machine, name)
-
-    async def _create(self) -> None:
-        """Create the data directory. A run copies at most one from the cache, as each needs its own system ID."""
-        tools_flush = self._settings.unflushed_setup
-        initialize = partial(initdb, self.account, self.programs, "new", flush=tools_flush)
-        is_first = self.machine.name == self._settings.contract.nodes[0] and not self._created
-        if sharing.is_on() and is_first and not tools_flush:
-            await DataDirectoryCache().make(self.account, "new", (self.programs,), initialize)
-        else:
-            await initialize()
-        self._created = True
-        await prepare_cluster(
-            self.account, self.programs, "new", self._password, self.schema(), flush=tools_flush
-        )
-        await self.restore("new")  # the files are now durable, even if the server will run with fsync off
-
-    def _primary_conninfo(self, primary: Machine) -> str:
-        # If the primary reboots during the WAL receiver's handshake, only a TCP keepalive detects the reboot.
-        # `keepalives_count` is high so that `wal_receiver_timeout`, not TCP, ends a silent connection.
-        keepalives = "keepalives_idle=2 keepalives_interval=2 keepalives_count=127"
-        name = self._settings.standbys.assign(primary.name)[self.machine.name]
-        return f"{self._address_of(primary)} {keepalives} application_name='{name}'"
-
-    async def set_parameter(self, name: str, value: str) -> None:
-        """Change a parameter of the running server, and wait until the server shows the new value."""
-        await alter_system(self.admin, name, value)
-        await self.admin.wait_for(f"the new {name}", "SELECT current_setting(%s) = %s", name, value)
-
+from nodes.systems.sql.system import BACKUP_OPERATIONS, BackedUpSystem, FailoverKind
 
 _BACKGROUND_OPERATIONS = ("switch_wal", "checkpoint", "vacuum")
 _OPERATIONS = {
@@ -226,7 +50,9 @@ class _Options(PostgresOptions, frozen=True):
     failover_after_s: FailoverAfter = FAILOVER_AFTER_S
 
 
-class PostgresSystem(BackedUpSystem[PostgresServer], background.PostgresOperations[PostgresServer]):
+class PostgresSystem(
+    BackedUpSystem[PostgresServer], background.PostgresOperations[PostgresServer], api.Membership
+):
     """PostgreSQL 13 or newer, with a primary and streaming standbys. Version 12 is supported on a single node."""
 
     name = "postgresql"
@@ -257,6 +83,26 @@ class PostgresSystem(BackedUpSystem[PostgresServer], background.PostgresOperatio
         kept_mb = max(2, 2 * len(config.nodes) - 3)
         self.traits = replace(self.traits, thresholds=background.thresholds(kept_mb))
         self._cluster = tuple(self._name_standbys()) if config.configuration else ()
+        self._archive = WalArchive()
+        self._collectors: list[asyncio.Task[None]] = []
+
+    async def setup(self, cluster: api.Cluster) -> None:
+        await super().setup(cluster)
+        if not self.backups_planned:
+            self._settings.use_no_archive()
+        elif self._settings.use_archive(spool.ARCHIVE_COMMAND):
+            for server in self._servers.values():
+                server.on_timeline = lambda timeline: self._archive.begin_timeline(
+                    timeline, self._group.epoch
+                )
+                self._collectors.append(asyncio.create_task(spool.collect(server.account, self._archive)))
+
+    async def disconnect(self) -> None:
+        errors = await api.together(map(cancel_and_wait, self._collectors))
+        self._collectors.clear()
+        await super().disconnect()
+        for error in filter(None, errors):
+            raise error
 
     async def status(self, node: str) -> api.NodeStatus:
         """Return a server's status, with a `flushed` offset only if a restart cannot decrease it."""
@@ -280,7 +126,7 @@ class PostgresSystem(BackedUpSystem[PostgresServer], background.PostgresOperatio
 
     def risks(self) -> Iterator[Risk]:
         values = self._settings.parameters.values
-        yield from (*commit_risks(values), *standby_risks(values))
+        yield from (*commit_risks(values), *standby_risks(values), *archive_risks(values))
         if self.contract().copies.count > 1:
             yield from OPERATIONAL_RISKS
         yield UNSEEN_SETTINGS_RISK
@@ -290,6 +136,33 @@ class PostgresSystem(BackedUpSystem[PostgresServer], background.PostgresOperatio
 
     def settings_for(self, mode: api.Mode) -> Fix:
         return self._settings.changes_for(mode)
+
+    async def remove_member(self, node: str) -> str:
+        """Remove a node from `synchronous_standby_names`, and end its connection. A primary first hands over.
+
+        Acked's standbys have no replication slots that would have to be dropped.
+        """
+        names = self._settings.standbys
+        await self._group.step_down(node)
+        if names.confirming_without(node, self._group.primary) < self._contract.copies.count - 1:
+            raise api.OperationFailed(f"{NAMES} lists too few other standbys, so commits would block")
+        await self._group.remove(node)
+        names.remove(node)
+        members = await self._apply_members()
+        server = self._servers[node]
+        try:
+            await server.detach()
+        except api.NodeError:
+            # A standby that does not answer may still be connected, which matters only if it can confirm commits.
+            if names.may_confirm(server.application_name) and await server.machine.alive():
+                raise
+        return members
+
+    async def add_member(self, node: str) -> str:
+        """List a node in `synchronous_standby_names` again. It is cloned from the primary when it starts."""
+        self._settings.standbys.add(node)
+        self._group.add(node)
+        return await self._apply_members()
 
     async def cancel_waits(self, node: str) -> str:
         """Cancel the commits that wait for a standby. Each one then succeeds with a warning."""
@@ -312,6 +185,30 @@ class PostgresSystem(BackedUpSystem[PostgresServer], background.PostgresOperatio
             raise api.OperationFailed("a standby has not reached the current WAL segment")
         await server.maintain("SELECT pg_switch_wal()")
         return f"the WAL now ends at the offset {await server.position()}"
+
+    async def _recover(self, server: PostgresServer, name: str) -> api.Restore:
+        await server.restore(name)
+        plan = self._archive.plan_recovery(await recovery.read_backup_end(server.account))
+        start = await recovery.recover(server.account, f"{server.programs}/postgres", plan)
+        self._archive.begin_timeline(start.timeline, self._group.epoch + 1)
+        return recovery.describe_restore(plan, replayed=start.offset)
+
+    async def _apply_members(self) -> str:
+        """Update the primary's list of standbys and the standbys' names, and describe the members."""
+        names = self._settings.standbys
+        primary = self._servers[self._group.primary]
+        await primary.update_standby_names()
+        for node, name in names.assign(primary.machine.name).items():
+            standby = self._servers[node]
+            is_following = standby is not primary and self._group.caught_up(node)
+            if is_following and standby.application_name != name:
+                await standby.follow(primary.machine)
+        shown = await primary.admin.value(f"SHOW {NAMES}")
+        return f"the members are {', '.join(self._group.members())}, and {NAMES} is '{shown}'"
+
+    def _removes_logs(self) -> bool:
+        """With `archive_timeout`, the WAL that the primary keeps for the standbys covers only about a minute."""
+        return self.backups_planned or super()._removes_logs()
 
     async def _is_stranded(self, replica: str, primary: str) -> bool:
         standby = self._servers[replica]

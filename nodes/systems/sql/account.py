@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from harness.api import Machine, MissingError, NamedProcesses, NodeError, Process, UserDirectories, sharing
+from harness.api.machine import OnLine
 
 COMMAND_S = 120.0
 
@@ -96,9 +97,9 @@ class ServiceAccount:
         await self.machine.flush(self.home)
         await self.run("rm", "-rf", "data.old")
 
-    async def start(self, name: str, *argv: str) -> Process:
-        """Start a supervised process."""
-        return await self.machine.start(name, self.command(*argv), env=self._env)
+    async def start(self, name: str, *argv: str, on_line: OnLine | None = None) -> Process:
+        """Start a supervised process. `on_line` receives the lines of its standard output."""
+        return await self.machine.start(name, self.command(*argv), env=self._env, on_line=on_line)
 
     async def kill(self, *names: str) -> None:
         """Send SIGKILL to the processes with these names, and wait until they are gone."""

@@ -168,6 +168,10 @@ class OperatedSystem[ServerT: SqlServer](
     async def _make_server(self, machine: api.Machine, password: str) -> ServerT:
         """Find the programs on a machine and return its server; raises MissingError."""
 
+    def _removes_logs(self) -> bool:
+        """Return whether Acked's own settings can make the primary remove the log that a replica needs."""
+        return self.config.thresholds in (api.Level.LOW, api.Level.MIDDLE)
+
     async def _is_stranded(self, replica: str, primary: str) -> bool:
         """Return whether the primary has removed the log that a replica needs. Raises NodeError."""
         return False
@@ -184,14 +188,13 @@ class OperatedSystem[ServerT: SqlServer](
             self._make_server(machine, password) for machine in cluster.machines.values()
         )
         clones_copy_data = api.BackgroundWork.SNAPSHOT_TRANSFER in self.background_work
-        removes_logs = self.config.thresholds in (api.Level.LOW, api.Level.MIDDLE)
         self._group = api.ReplicaGroup(
             servers,
             self._contract,
             silence_s=self._silence_s,
             on_repair=self.report_repair,
             on_work=self.report_work if clones_copy_data else None,
-            is_stranded=self._is_stranded if removes_logs else None,
+            is_stranded=self._is_stranded if self._removes_logs() else None,
         )
         self._servers = {server.machine.name: server for server in servers}
 

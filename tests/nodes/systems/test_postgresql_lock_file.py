@@ -7,7 +7,7 @@ import pytest
 
 pytest.importorskip("psycopg")
 
-from nodes.systems.postgresql.system import DELETE_UNUSABLE_LOCK_FILE
+from nodes.systems.postgresql.server import DELETE_UNUSABLE_LOCK_FILE
 
 UNUSED_PID = 2**22 + 1  # above the kernel's limit
 

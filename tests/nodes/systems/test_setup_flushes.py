@@ -8,7 +8,8 @@ import pytest
 from harness.api import Mode, SystemConfig
 from harness.api.machine import CommandResult
 from nodes.systems.mysql.system import MariaDBServer, MariaDBSystem, MySQLServer, MySQLSystem
-from nodes.systems.postgresql.system import PostgresServer, PostgresSystem
+from nodes.systems.postgresql.server import PostgresServer
+from nodes.systems.postgresql.system import PostgresSystem
 from nodes.systems.sql.account import DataDirectoryCache
 
 

@@ -6,14 +6,22 @@ This module also caches newly initialized data directories, because MySQL needs 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-from harness.api import Machine, MissingError, NamedProcesses, NodeError, Process, UserDirectories, sharing
+from harness.api import (
+    Machine,
+    MissingError,
+    NamedProcesses,
+    NodeError,
+    Process,
+    UserDirectories,
+    servers,
+    sharing,
+)
 from harness.api.machine import OnLine
 
 COMMAND_S = 120.0
 
 _CANNOT_RUN = 126  # see env(1)
 _ARCHIVE = "archive.tar.gz"
-_PART_BYTES = 3 << 20  # over SSH, a command's input and output are limited to 4 MB
 
 
 class ServiceAccount:
@@ -53,19 +61,11 @@ class ServiceAccount:
 
     async def download(self, path: str, start: int = 0) -> bytes:
         """Return the content of a file below `home`, from the offset `start`. Raises NodeError."""
-        content = bytearray()
-        read = ("dd", f"if={path}", f"bs={_PART_BYTES}", "iflag=fullblock,skip_bytes", "count=1")
-        while True:
-            part = await self.output(*read, f"skip={start + len(content)}")
-            content += part
-            if len(part) < _PART_BYTES:
-                return bytes(content)
+        return await servers.download(self.output, path, start)
 
     async def upload(self, path: str, content: bytes) -> None:
         """Write a file of any size below `home`, without flushing it."""
-        for start in range(0, len(content) or 1, _PART_BYTES):
-            write = ("dd", f"of={path}", "bs=1M", "oflag=seek_bytes", f"seek={start}")
-            await self.output(*write, stdin=content[start : start + _PART_BYTES])
+        await servers.upload(self.output, path, content)
 
     async def pack(self, path: str) -> bytes:
         """Return a file or a directory below `home` as a compressed tar file."""

@@ -103,7 +103,7 @@ class BackedUpServer(SqlServer, Protocol):
 
 BACKUP_OPERATIONS: Mapping[str, Collection[api.Effect]] = {
     "back_up": (),
-    "restore_backup": (api.Effect.DISK_LOST,),
+    "restore_backup": (api.Effect.DISK_LOST, api.Effect.RESTORED),
     "reclone": (api.Effect.DISK_LOST,),
 }
 

@@ -20,5 +20,5 @@ def test_each_release_makes_its_own_empty_database_once():
     server.account = AsyncMock(run=run)
     for release in ("old", "old", "new", "new"):
         settings.build.current.return_value = release
-        asyncio.run(server.clone(Mock()))
+        asyncio.run(server._create_empty())
     assert makers == ["old", "new"]

@@ -14,11 +14,11 @@ from harness.api.fault import (
     Evidence,
     NodeError,
     OperationFailed,
-    System,
     WipeableDisk,
     World,
     idle,
 )
+from harness.api.injection import Restore
 
 _TOOL_S = 120.0
 """How long a backup or a restore may take."""
@@ -34,10 +34,6 @@ class Backup(LastingFault):
     effects = ()
     inject_s = _TOOL_S
     _at_heal = "a backup is kept"
-
-    def bind(self, system: System) -> None:
-        if isinstance(system, Backups):
-            system.backups_planned = True
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         if len(targets) != 1:
@@ -56,7 +52,8 @@ class Backup(LastingFault):
 class RestoreCluster(DiskLoss):
     """Destroys the disks of all nodes, and restores the cluster from the latest backup and the archived log.
 
-    The fault heals by itself, which starts the servers.
+    The fault heals by itself, which starts the servers. The restored data must contain the writes in the backup
+    and in the archived log. Later writes are reported as the RPO of the restore, and are never a violation.
     """
 
     needs = (WipeableDisk, Backups)
@@ -75,6 +72,10 @@ class RestoreCluster(DiskLoss):
         if system.latest_backup is None:
             return (idle("there is no backup: inject the fault `backup` first"),)
         destroyed = await super().inject(world, targets)
-        restore = await system.restore_cluster(system.latest_backup)
-        restored = Evidence(what=f"the cluster was restored by {restore.by}", shown=True, restore=restore)
-        return (*destroyed, restored)
+        try:
+            restore = await system.restore_cluster(system.latest_backup)
+            what = f"the cluster was restored by {restore.by}"
+        except OperationFailed as error:
+            what = f"the restore failed: {error}"
+            restore = Restore(by="", rejection=str(error) or what)
+        return (*destroyed, Evidence(what=what, shown=True, restore=restore))

@@ -30,6 +30,7 @@ from operator import attrgetter
 import numpy as np
 from msgspec.structs import replace
 
+from checkers.durability import restores
 from checkers.durability.black_box_evidence import WriteTrace
 from checkers.durability.classification import LossStatus, LostElement
 from checkers.durability.classifier import LossClassifier
@@ -100,9 +101,10 @@ class DirtyReads(Checker):
         losses = sorted(_read_and_lost(facts), key=lambda lost: _first_read(facts, lost).end_ns)
         statistics = _statistics(losses)
         exempt_count = len(facts.derived(AnomalousReads).absent) - len(facts.derived(_first_nonexempt_reads))
+        restore_exemptions = Rule.ROLLED_BACK.permits(_ANOMALY, _count_rolled_back(facts))
         summary = f"reads showed {plural(len(losses), 'element')} that later disappeared"
         if run.contract.reads.visibility is Visibility.ON_APPLY and run.guarantee is not Guarantee.READS_LAST:
-            exemptions = Rule.PENDING_WRITE.permits(_ANOMALY, len(losses) + exempt_count)
+            exemptions = Rule.PENDING_WRITE.permits(_ANOMALY, len(losses) + exempt_count) + restore_exemptions
             summary += ", as on_apply allows"
             return result_of(self.name, summary, statistics=statistics, exemptions=exemptions)
         if losses:
@@ -116,12 +118,14 @@ class DirtyReads(Checker):
                 f"only {who} showed {plural(exempt_count, 'unacknowledged element')} that later disappeared"
             )
             summary += ", as the contract allows"
+        elif restore_exemptions:
+            summary = "every value that a read showed survived, unless a restore rolled it back"
         else:
             summary = "every value that a read showed survived"
         findings = LossTotals(losses).findings(
             partial(_explanation, facts), partial(_diagnosis, facts), what="read and then lost"
         )
-        exemptions = Rule.PENDING_WRITE.permits(_ANOMALY, exempt_count)
+        exemptions = Rule.PENDING_WRITE.permits(_ANOMALY, exempt_count) + restore_exemptions
         return result_of(self.name, summary, findings, statistics=statistics, exemptions=exemptions)
 
 
@@ -130,13 +134,13 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
 
     Writes that failed and values that nobody wrote are left out, because the checker `durability` reports them.
     """
-    classifier = LossClassifier(facts)
     first_reads = facts.derived(_first_nonexempt_reads)
     writes = facts.ledger.absent() if first_reads else {}
+    rolled_back = facts.derived(restores.rolled_back)
     acknowledged_rows = []
     for element, first_read in first_reads.items():
         write = writes.get(element)
-        if write is None or first_read.call_ns >= facts.stopped_ns:
+        if write is None or first_read.call_ns >= facts.stopped_ns or rolled_back[write.row]:
             continue
         outcome = facts.ledger.outcome[write.row]
         if outcome == OK:
@@ -150,11 +154,19 @@ def _read_and_lost(facts: RunFacts) -> Iterator[LostElement]:
             trace = WriteTrace(
                 write=write_without_node, existed_ns=first_read.end_ns, degraded=degraded, acknowledged=False
             )
+            classifier = restores.facts_of_loss(facts, write).derived(LossClassifier)
             classification = classifier.classify_trace(trace)
             if classification.status is LossStatus.UNPROVED and facts.reports and first_read.node:
                 classification = classifier.find_permitted_cause(trace, first_read.node) or classification
             yield LostElement(write, classification, acknowledged=False)
-    yield from classifier.classify(acknowledged_rows)
+    yield from restores.classify(facts, acknowledged_rows)
+
+
+def _count_rolled_back(facts: RunFacts) -> int:
+    """Return how many of the elements that were read and lost a restore accounts for."""
+    writes = facts.ledger.writes(facts.derived(restores.rolled_back))
+    first_reads = facts.derived(_first_nonexempt_reads)
+    return sum((write.key, write.value) in first_reads for write in writes)
 
 
 def _perhaps_degraded(facts: RunFacts, write: LedgerRow, first_read: Operation) -> bool:

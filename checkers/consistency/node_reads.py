@@ -32,8 +32,8 @@ from collections.abc import Iterable, Iterator, Sequence
 import numpy as np
 from msgspec import Struct
 
+from checkers.durability import restores
 from checkers.durability.classification import LossStatus
-from checkers.durability.classifier import LossClassifier
 from checkers.evidence.arrays import Mask
 from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts, facts_of
@@ -164,7 +164,7 @@ def _undone_deletes(facts: RunFacts) -> set[int]:
     ledger = facts.ledger
     witnesses = facts.derived(_possible_witnesses)
     rows = set()
-    for loss in LossClassifier(facts).classify(np.flatnonzero(ledger.lost()).tolist()):
+    for loss in restores.classify(facts, np.flatnonzero(ledger.lost()).tolist()):
         row = loss.write.row
         if loss.write.is_delete and loss.classification.status is LossStatus.FORBIDDEN:
             follows = (ledger.replied_epoch == ledger.replied_epoch[row]) & (

@@ -170,11 +170,11 @@ class RunTransactions(Checker):
         lost = LostBranches()
         if why := unknown_operations(run):
             return not_applicable(self.name, why)
-        # If this run need not be linearizable, a failover may have discarded committed transactions. `lost.ids`
-        # are the operations that wrote or read discarded data, and they get an unknown outcome. `lost.orphans`
-        # pairs each transaction that survived although it had read a lost write with that write.
+        # If this run need not be linearizable, a failover may have discarded committed transactions. So may a
+        # restore. `lost.ids` are the operations that wrote or read discarded data, and get an unknown outcome.
+        # `lost.orphans` pairs each transaction that survived although it had read a lost write with that write.
         _, why_not_ordered = ordered_until(run)
-        if why_not_ordered:
+        if why_not_ordered or facts_of(run).restores:
             if result := without_final_state(self.name, run):
                 return result
             lost = lost_branches(facts_of(run))
@@ -197,7 +197,7 @@ class RunTransactions(Checker):
         tally = ", ".join(f"{name} ({count:,})" for name, count in counts.items()) or "no anomaly"
         summary = f"checked for {level}: {plural(len(transactions), 'transaction')}: {tally}"
         if lost.ids:
-            summary += f"; ignored the results of {len(lost.ids)} of them, which a failover discarded"
+            summary += f"; ignored the results of {len(lost.ids)} of them, which were discarded"
         findings = [
             *(_finding(cases, level, transactions) for cases in by_name.values()),
             *map(inconclusive_finding, unchecked),

@@ -2,7 +2,8 @@
 
 A write is lost if it was acknowledged but is missing when its key is read from the primary at the end of the run.
 `checkers.durability.classifier` decides whether each loss is permitted. The checker also reports corrupt data and
-reused epoch numbers (an epoch is Raft's term).
+reused epoch numbers (an epoch is Raft's term). `checkers.durability.restores` checks each restore from a backup,
+and accounts for the writes that it did not bring back.
 
 The result is inconclusive if no write was acknowledged, or if the final state could not be read.
 
@@ -14,15 +15,14 @@ its key, and `present` if they show its value. A loss is *permitted* (a pass), *
 from array import array
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
-from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
 
+from checkers.durability import restores
 from checkers.durability.classification import LossStatus, LostElement
-from checkers.durability.classifier import LossClassifier
 from checkers.durability.explanation import VERDICTS, loss_diagnosis, loss_explanation
 from checkers.durability.integrity import integrity_exemptions, integrity_violations
 from checkers.durability.leaderless import find_missing_copies
@@ -57,7 +57,7 @@ from harness.api.checker import (
     result_of,
     violation,
 )
-from harness.api.losses import CONSISTENT, Lag, Rpo
+from harness.api.losses import CONSISTENT, Lag, Rpo, describe_restores
 from harness.api.workload import SetWorkload
 from harness.text import first_few, plural
 
@@ -71,14 +71,20 @@ class Durability(Checker):
         facts = facts_of(run)
         ledger = facts.ledger
         rows = np.flatnonzero(ledger.lost()).tolist()
-        totals = LossTotals(LossClassifier(facts).classify(rows))
+        totals = LossTotals(restores.classify(facts, rows))
         sampled = SampledEpochs(facts)
         epoch_findings = (*_find_reused_epochs(facts), *sampled.violations())
         others = (*unless_corrupted(run, integrity_violations(facts)), *_find_missing_evidence(facts))
         if not run.contract.has_primary:
             others += tuple(find_missing_copies(facts))
-        explanation = partial(loss_explanation, facts)
-        diagnose = partial(loss_diagnosis, facts)
+        others += tuple(unless_corrupted(run, restores.find_violations(facts)))
+
+        def explanation(lost: LostElement) -> Finding:
+            return loss_explanation(restores.facts_of_loss(facts, lost.write), lost)
+
+        def diagnose(first: LostElement, ids: Sequence[int]) -> Diagnosis:
+            return loss_diagnosis(restores.facts_of_loss(facts, first.write), first, ids)
+
         findings = (
             *epoch_findings,
             *totals.findings(explanation, diagnose, what="acknowledged and lost"),
@@ -90,6 +96,8 @@ class Durability(Checker):
             "degraded": ledger.operations(ledger.acknowledged() & ledger.degraded),
         }
         losses = totals.losses(ledger, run)
+        if losses:
+            losses = replace(losses, restores=restores.count_losses(facts))
         summary = _summary(run, acknowledged, losses) + _missing_key_error(facts, rows)
         if run.state.reading.read_through:
             statistics["duplicates"] = len(ledger.duplicates())
@@ -216,6 +224,8 @@ def _summary(run: RecordedRun, acknowledged: int, losses: Losses | None) -> str:
         summary += ": " + ", ".join(f"{count} {status}" for status, count in counts.items() if count)
         if losses.assumed:
             summary += " (neither node events nor a disk log show their copies)"
+    if losses.restores:
+        summary += f"; {describe_restores(losses.restores)}"
     return summary
 
 

@@ -25,7 +25,7 @@ from harness.api.checker import Effect, Failover, Injection
 def find_cause(loss: BlackBoxLoss, effects: Collection[Effect]) -> Match | None:
     """Return the last injection with one of the effects that can have caused the loss, and the affected node."""
     holders = {node for _, nodes in loss.holder_sets for node in nodes}
-    for fault in reversed(loss.facts.injections):
+    for fault in reversed(loss.contract.storage.untolerated(loss.facts.injections)):
         if fault.has_effect(*effects):
             for node in sorted(holders.intersection(fault.targets)):
                 if _forgot_write(loss, fault, node) or _forgot_epoch(loss, fault, node):

@@ -20,13 +20,16 @@ class Rule(enum.Enum):
         "The primary may have changed or restarted at that time, or a second one may have existed."
     )
     NO_FENCING = "The contract or the faults of this run permit two primaries at the same time."
-    RESTORED_WRITE = "A failover was permitted to drop the write, and a later one may have restored it."
+    RESTORED_WRITE = (
+        "A failover was permitted to drop the write, and a later one or a restore may have undone that."
+    )
+    ROLLED_BACK = "A restore returned the cluster to an earlier state, which the checker `durability` checks."
     NO_SHARED_ORDER = "Unless reads are linearizable, only the elements of one list have a guaranteed order."
     SEVERAL_WRITERS = "Different nodes acknowledged the writes, and one of them was not the primary."
     REBUILDING = "The node may have been loading or rebuilding its data."
     UNRELIABLE_DISK = "A disk had faked flushes before a power cut, or had a fault that is not tolerated."
     ISOLATION_LEVEL = "The isolation level allows this anomaly."
-    DISCARDED_BRANCH = "The transaction wrote or read data that a failover discarded."
+    DISCARDED_BRANCH = "The transaction wrote or read data that a failover or a restore discarded."
     REPEATED_DELIVERY = "The contract does not have `forbids_duplicates`."
     PARTIAL_READS = "The contract has `partial_reads`, so a node need not return every element."
     DEGRADED = "The system may acknowledge a write with fewer copies if it marks the write as degraded."

@@ -65,6 +65,12 @@ class RunFacts(RecordedRun, frozen=True, kw_only=True):
         """The injections in which an operator promoted a node, or tried to."""
         return self.faults_with(Effect.PROMOTED)
 
+    @cached_property
+    def restores(self) -> list[Injection]:
+        """The injections that restored the whole cluster from a backup, or tried to, in time order."""
+        restores = (fault for fault in self.injections if fault.is_restore)
+        return sorted(restores, key=lambda restore: restore.from_ns)
+
     def faults_with(self, *effects: Effect) -> list[Injection]:
         """Return the injections that have one of these effects."""
         return [fault for fault in self.injections if fault.has_effect(*effects)]
@@ -180,6 +186,12 @@ class RunFacts(RecordedRun, frozen=True, kw_only=True):
 
         A write that a client retried on a new primary can be in the final state although its entry was dropped.
         """
+        survived: Mask = self.ledger.present & ~self.dropped
+        return survived
+
+    @cached_property
+    def dropped(self) -> Mask:
+        """The writes whose log entry the final primary lacks, according to the reported elections."""
         ledger = self.ledger
         final_primary_epoch = self.final_primary_epoch
         epochs, epoch_indexes = np.unique(ledger.epoch, return_inverse=True)
@@ -188,8 +200,8 @@ class RunFacts(RecordedRun, frozen=True, kw_only=True):
             if final_primary_epoch is not None and epoch >= 0:
                 last_kept = self.lineage.reach(final_primary_epoch, epoch)
                 last_kept_offsets[index] = ENDLESS if last_kept is None else last_kept
-        survived: Mask = ledger.present & (ledger.offset <= last_kept_offsets[epoch_indexes])
-        return survived
+        dropped: Mask = ledger.offset > last_kept_offsets[epoch_indexes]
+        return dropped
 
     @cached_property
     def event_index(self) -> NodeEventIndex:
@@ -245,7 +257,13 @@ class RunFacts(RecordedRun, frozen=True, kw_only=True):
                 ends.append(
                     (election.at_ns - self.clock_error_ns, "an election proceeded without the last primary")
                 )
-        destroyed_ns = [destruction.from_ns for destruction in self.destructions if destruction.disk]
+        # A restore destroys all nodes at once, so it leaves no former primary.
+        restored = {fault.id for fault in self.restores if fault.restore and not fault.restore.rejection}
+        destroyed_ns = [
+            destruction.from_ns
+            for destruction in self.destructions
+            if destruction.disk and destruction.injection not in restored
+        ]
         destroyed_ns += (lying_disk.from_ns for lying_disk in self.lying_disks)
         ends += ((from_ns, "copies were destroyed") for from_ns in destroyed_ns)
         return min(ends)

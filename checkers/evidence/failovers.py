@@ -170,7 +170,8 @@ def _failovers_between(facts: RunFacts, terms: Iterable[_Term]) -> list[Takeover
     # The loop goes back in time. While `resumed_node` is set, it skips failovers, up to and including the one that
     # had replaced that node. Without status samples, it skips all earlier failovers.
     for old_term, new_term in reversed(list(pairwise(terms))):
-        if old_term.node == new_term.node:
+        is_restore = any(old_term.at_ns <= restore.from_ns <= new_term.at_ns for restore in facts.restores)
+        if old_term.node == new_term.node or is_restore:
             continue
         if resumed_node is None:
             objection = _objection(facts, old_term, new_term, until_ns)

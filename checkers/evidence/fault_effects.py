@@ -154,6 +154,11 @@ def proven_interval(injection: Injection) -> tuple[int, int] | None:
     return injection.effective_ns, _first_known(injection.healing_ns)
 
 
+def restored_ns(restore: Injection) -> int:
+    """Return the time from which an operation can only have reached the servers that a restore has started."""
+    return _first_known(restore.injected_ns, restore.healing_ns)
+
+
 def possibly_down_nodes(injections: Iterable[Injection], at_ns: int) -> frozenset[str]:
     """Return the nodes that may have been killed or paused at `at_ns`."""
     active = active_injections(injections, since_ns=at_ns, until_ns=at_ns)

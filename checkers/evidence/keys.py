@@ -10,7 +10,8 @@ group violations by cause.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -18,9 +19,10 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts, facts_of
+from checkers.evidence.fault_effects import restored_ns
 from checkers.evidence.text import names
 from harness.api.checker import CheckResult, Finding, Operation, Outcome, RecordedRun, inconclusive_finding
-from harness.api.workload import takes
+from harness.api.workload import Element, takes
 from harness.history.history import FAIL, OK
 
 _MODEL_NAMES: Mapping[str, str] = {
@@ -77,12 +79,23 @@ def keys(run: RecordedRun, until_ns: int) -> Iterator[Mapping[str, Sequence[Call
     """Yield mappings from a key to its calls, in history order. Operations that failed are omitted.
 
     The history is taken to end at `until_ns`, so an operation that returned later has an unknown outcome.
-    The keys are yielded in batches to limit memory use in a long run. Each key appears in exactly one batch.
+    The keys are yielded in batches to limit memory use in a long run.
+
+    A restore begins a new period, whose calls need not be consistent with the earlier reads. Each key appears in
+    one batch for each period.
     """
-    remaining = Counter(key for key, _ in _calls(run, until_ns))
+    restores = [restore for restore in facts_of(run).restores if restore.from_ns < until_ns]
+    starts_ns = (0, *map(restored_ns, restores))
+    ends_ns = (*(restore.from_ns for restore in restores), until_ns)
+    for since_ns, end_ns in zip(starts_ns, ends_ns, strict=True):
+        yield from _batches(partial(_calls_of_period, run, since_ns, end_ns))
+
+
+def _batches(list_calls: Callable[[], Iterator[tuple[str, Call]]]) -> Iterator[Mapping[str, Sequence[Call]]]:
+    remaining = Counter(key for key, _ in list_calls())
     calls: dict[str, list[Call]] = {}
     complete_count = 0
-    for key, call in _calls(run, until_ns):
+    for key, call in list_calls():
         calls.setdefault(key, []).append(call)
         remaining[key] -= 1
         if not remaining[key]:
@@ -91,6 +104,24 @@ def keys(run: RecordedRun, until_ns: int) -> Iterator[Mapping[str, Sequence[Call
             yield {key: calls.pop(key) for key in tuple(calls) if not remaining[key]}
             complete_count = 0
     yield calls
+
+
+def _calls_of_period(run: RecordedRun, since_ns: int, until_ns: int) -> Iterator[tuple[str, Call]]:
+    """Yield the calls from `since_ns` on, and the earlier writes that the reads of this period show."""
+    restored = set[Element]()
+    if since_ns:
+        for read in run.history:
+            if read.outcome is Outcome.OK and since_ns <= read.call_ns < until_ns:
+                restored.update(run.workload.sees(read))
+    for key, call in _calls(run, until_ns):
+        if call.call_ns >= since_ns:
+            yield key, call
+            continue
+        writes = (action for action in call.actions if action.f != "read")
+        # No read identifies an increment, but a counter must not be mistaken for a register.
+        kept = tuple(write for write in writes if write.f == "increment" or (key, write.args[-1]) in restored)
+        if kept:
+            yield key, replace(call, actions=kept)
 
 
 def _calls(run: RecordedRun, until_ns: int) -> Iterator[tuple[str, Call]]:

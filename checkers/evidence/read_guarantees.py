@@ -134,9 +134,12 @@ class ReadGuarantees:
         return Rule.RESTORED_WRITE if was_dropped else None
 
     def _perhaps_restored(self, read: Operation, write: SurvivingWrite) -> bool:
-        """Return whether a failover may have dropped the write and a later promotion may have brought it back."""
+        """Return whether a failover may have dropped the write and a promotion or a restore brought it back."""
         if self._facts.reports or Permit.FAILOVER_SUFFIX not in self._facts.contract.permits:
             return False
+        is_restored_later = any(restore.from_ns >= read.call_ns for restore in self._facts.restores)
+        if is_restored_later and not self._sole_primary(write.call_ns, read.end_ns):
+            return True
         promotions = self._facts.promotions
         promoted_later = {
             node for fault in promotions if fault.from_ns >= read.call_ns for node in fault.targets

@@ -85,6 +85,11 @@ def _format_ranges(offsets: Iterable[int]) -> str:
 
 
 _EFFECTS = {
+    (Effect.RESTORED,): (
+        "{} loses its data, and is restored from a backup",
+        "{} lose their data, and are restored from a backup",
+    ),
+    (Effect.REMOVED,): ("{} is removed from the cluster", "{} are removed from the cluster"),
     (Effect.KILLED, Effect.DISK_LOST): ("{} loses its disk", "{} lose their disks"),
     (Effect.KILLED, Effect.MEMORY_LOST): ("{} loses power", "{} lose power"),
     (Effect.DISK_LOST,): ("{} loses its data", "{} lose their data"),
@@ -107,6 +112,8 @@ _SELF_EXPLANATORY = (
     Effect.PAUSED,
     Effect.PROMOTED,
     Effect.SWITCHED_OVER,
+    Effect.REMOVED,
+    Effect.RESTORED,
 )
 """The effects whose description already identifies the fault. Other descriptions get the fault's name appended."""
 
@@ -206,7 +213,8 @@ def fault_line(injection: Injection, *, with_kill_time: bool = True) -> Explanat
         seen = "has no effect" if injection.idle else "is attempted, but no evidence shows an effect"
         return ExplanationLine(injection.from_ns, f"{fault_name(injection)}{detail} {seen}")
     if what := _describe_blocked_links(injection) or _describe_effects(injection):
-        name = "" if injection.has_effect(*_SELF_EXPLANATORY) else f": {injection.fault}"
+        is_named = injection.has_effect(*_SELF_EXPLANATORY) or injection.backed_up_node
+        name = "" if is_named else f": {injection.fault}"
         text = what + name + detail
     else:
         text = f"{fault_name(injection)} begins{detail}"
@@ -222,6 +230,8 @@ def fault_line(injection: Injection, *, with_kill_time: bool = True) -> Explanat
 
 
 def _describe_effects(injection: Injection) -> str:
+    if injection.backed_up_node:
+        return f"a backup of {injection.backed_up_node} begins"
     for effects, (for_one, for_several) in _EFFECTS.items():
         if injection.targets and all(map(injection.has_effect, effects)):
             template = for_several if len(injection.targets) > 1 else for_one
@@ -258,6 +268,10 @@ def fault_name(injection: Injection) -> str:
     """Return a noun phrase for a fault, for use in a sentence."""
     if injection.has_effect(Effect.SWITCHED_OVER):
         return f"the switchover to {listed(injection.targets)}"
+    if injection.is_restore:
+        return "the restore from a backup"
+    if injection.has_effect(Effect.REMOVED):
+        return f"the removal of {listed(injection.targets)} from the cluster"
     if injection.has_effect(Effect.SHUT_DOWN):
         remarks = "; ".join(dict.fromkeys(filter(None, (item.remark for item in injection.injected))))
         return f"the clean shutdown of {listed(injection.targets)}" + (f" ({remarks})" if remarks else "")

@@ -464,6 +464,7 @@ def _with_losses(result: RunResult, losses: Losses) -> RunResult:
         assumed=losses.assumed,
         forbidden=losses.forbidden,
         rpo=losses.rpo,
+        restores=losses.restores,
     )
 
 

@@ -7,7 +7,7 @@ Each unexpected exit is classified by the first of these rules that applies:
 
 1. A fault had affected the disk or the clock of the same node. A crash is then tolerated and counted, and an
    orderly or intended exit is no finding. A power cut is not such a fault. This rule does not apply if a signal
-   such as SIGKILL ended the process, because a failed disk sends none.
+   such as SIGKILL ended the process, because a failed disk sends none. A restore permits no crash.
 2. A measured shortage on the host explains the exit. The run is inconclusive.
 3. The adapter declares the exit as intended. It is no finding.
 4. A fatal signal, a panic or a failed assertion ended the process. This is a violation.
@@ -42,7 +42,7 @@ from harness.api.checker import (
     in_order,
     result_of,
 )
-from harness.api.injection import Effect, Injection
+from harness.api.injection import Effect, Injection, since_restore
 from harness.api.machine import MACHINE, UnexpectedExit
 from harness.api.server_failures import CHECK, CONTAINER, MAY_STOP_A_SERVER, Absence, AbsenceKind
 from harness.api.suspects import Suspects, find_suspects, lead_for_exit, stall_evident_ns
@@ -124,8 +124,11 @@ def _permitting_fault(run: RecordedRun, server_exit: UnexpectedExit) -> Injectio
     """Return the last fault after which the server on this node may stop."""
     if run.external_kills_possible and server_failures.was_stopped_by_signal(server_exit):
         return None
-    for fault in reversed(run.injections):
-        if fault.from_ns > server_exit.at_ns or set(fault.effects or ()).isdisjoint(MAY_STOP_A_SERVER):
+    faults: Sequence[Injection] = [fault for fault in run.injections if fault.from_ns <= server_exit.at_ns]
+    if server_exit.crashed_by:
+        faults = since_restore(faults)
+    for fault in reversed(faults):
+        if set(fault.effects or ()).isdisjoint(MAY_STOP_A_SERVER):
             continue
         # A server can notice a fault without a failed request, for example by asking for the free space.
         if server_exit.node in fault.targets or (
@@ -290,6 +293,8 @@ def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged
         signature = f"{first.kind}/{signature}".removesuffix("/")
     else:
         sentence = "The servers worked before the faults, and the guarantees cover these faults."
+        if any(fault.restore for fault in run.injections):
+            sentence = "The cluster was restored from a backup that had reported success, and must be usable."
         sentence = suspects.explain(sentence)
         if last_exit and server_failures.asks_for_operator(last_exit):
             sentence += " The server asks for a step that is not among the repairs that Acked was given."

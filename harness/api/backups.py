@@ -19,7 +19,7 @@ class Backups(Interface):
     """The cluster can be backed up while it runs, and restored. The faults `backup` and `restore` need this."""
 
     backups_planned: bool = False
-    """Acked sets this before `setup` if the scenario takes a backup. Archive the log only in such a run."""
+    """Acked sets this before `setup` if a fault needs this interface. Archive the log only in such a run."""
 
     latest_backup: bytes | None = None
     """Acked keeps the latest result of `take_backup` here."""

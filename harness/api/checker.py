@@ -468,10 +468,12 @@ def describe_undeclared(run: RecordedRun) -> str | None:
 def assume_all_effects(run: RecordedRun) -> RecordedRun:
     """Return a copy of the run in which faults without declared effects have all effects."""
     undeclared = _undeclared(run)
+    # These two effects would make an erasure less harmful.
+    effects = tuple(effect for effect in Effect if effect not in (Effect.REMOVED, Effect.RESTORED))
     return replace(
         run,
         injections=tuple(
-            replace(injection, effects=tuple(Effect), targets=injection.targets or run.contract.nodes)
+            replace(injection, effects=effects, targets=injection.targets or run.contract.nodes)
             if injection in undeclared
             else injection
             for injection in run.injections

@@ -30,6 +30,9 @@ class ConditionKind(enum.StrEnum):
     system's shortest timeout has elapsed."""
     TRIGGERED = "triggered"
     """A node has reached the trigger of the named injection, and the fault has been injected."""
+    BACKING_UP = "backing-up"
+    """The named backup, which a parallel step takes, has run for a random part of the time that the previous
+    backup took."""
 
     ACKNOWLEDGED = "acknowledged"
     """This many writes were invoked and acknowledged."""
@@ -85,6 +88,9 @@ class ConditionKind(enum.StrEnum):
     NEEDED_ROOM = "needed-room"
     """The server needed more space while the named injection kept its disk full. If it acknowledged `count`
     writes without needing any, the scenario is not applicable."""
+    INTERRUPTED = "interrupted"
+    """The named backup was still running when another fault crashed its node. Otherwise, the event is not
+    tested."""
     JUST_VOTED = "just-voted"
     """No write was acknowledged until the named injection ended, which indicates that it came right after a vote.
     Otherwise, the scenario is not applicable."""
@@ -104,12 +110,14 @@ EVENTS = (
     ConditionKind.REPLICAS_RECOVERED,
     ConditionKind.OVERDUE,
     ConditionKind.TRIGGERED,
+    ConditionKind.BACKING_UP,
 )
 """The conditions that describe a moment. A step can wait for them, but cannot check them afterwards."""
 
 AFTER_HEAL = (
     ConditionKind.TOOK_EFFECT,
     ConditionKind.NEEDED_ROOM,
+    ConditionKind.INTERRUPTED,
     ConditionKind.JUST_VOTED,
     ConditionKind.LONGER_LOG,
     ConditionKind.KEPT_WAITING,

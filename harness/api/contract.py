@@ -239,10 +239,14 @@ class StorageRules(Struct, frozen=True, kw_only=True):
 
     def untolerated(self, injections: Iterable[Injection]) -> list[Injection]:
         """Return the injections that the guarantee does not cover."""
-        effects: list[Effect] = [] if self.tolerates_damage else [*DAMAGE]
-        if not self.tolerates_erasure:
-            effects.append(Effect.DISK_LOST)
-        return [injection for injection in injections if injection.has_effect(*effects)]
+        return [injection for injection in injections if not self._tolerates(injection)]
+
+    def _tolerates(self, injection: Injection) -> bool:
+        if injection.has_effect(*DAMAGE) and not self.tolerates_damage:
+            return False
+        # After a restore or a removal, no erased node returns under its old identity.
+        keeps_identity = not (injection.is_restore or injection.has_effect(Effect.REMOVED))
+        return self.tolerates_erasure or not (injection.has_effect(Effect.DISK_LOST) and keeps_identity)
 
     def describe(self, *, replicated: bool) -> str:
         """Return a sentence for reports. It mentions erasure only if other nodes have copies."""

@@ -136,7 +136,7 @@ class World(Protocol):
 
     @property
     def written_keys(self) -> Sequence[str]:
-        """The keys of recent acknowledged writes, oldest first. A simulation records them only for bit rot."""
+        """The keys of recent acknowledged writes, oldest first. A simulation rarely records them."""
 
     def machine(self, name: str) -> Machine:
         """Return a machine by name."""

@@ -11,7 +11,7 @@ The nodes on which a fault had no effect are listed in `spared` instead of `targ
 
 import enum
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
@@ -118,6 +118,8 @@ class Restore(Struct, frozen=True, kw_only=True):
     Derive it from what the server has handed over, and not from what the restore has replayed."""
     gap: str = ""
     """Describes a part of the log before `archived` that the server has never archived, if there is one."""
+    rejection: str = ""
+    """The error with which the server's tool rejected the backup or the archive. Nothing was restored then."""
 
 
 class Evidence(Struct, frozen=True, kw_only=True):
@@ -254,6 +256,21 @@ class Injection(Struct, frozen=True, kw_only=True):
         return frozenset(item.node for item in self.healed if item.node and item.rebuilt)
 
     @property
+    def backed_up_node(self) -> str | None:
+        """The node of which the fault took a backup that reported success, if there is one."""
+        return next((evidence.node for evidence in self.injected if evidence.backed_up), None)
+
+    @property
+    def restore(self) -> Restore | None:
+        """The result of the restore of the whole cluster, if the fault has reported one."""
+        return next((evidence.restore for evidence in self.injected if evidence.restore), None)
+
+    @property
+    def is_restore(self) -> bool:
+        """Whether the fault restored the whole cluster, or tried to and ended without a result."""
+        return self.restore is not None or (self.has_effect(Effect.RESTORED) and self.injected_ns is None)
+
+    @property
     def intended_targets(self) -> tuple[str, ...]:
         """All nodes that the fault was meant to affect."""
         return (*self.targets, *self.spared)
@@ -290,6 +307,23 @@ class Injection(Struct, frozen=True, kw_only=True):
     def heal_proven(self) -> bool:
         """Whether there is evidence of the heal, and all of it confirms the heal."""
         return bool(self.healed) and all(evidence.shown for evidence in self.healed)
+
+
+def since_restore(injections: Sequence[Injection]) -> Sequence[Injection]:
+    """Omit the last successful restore, and the earlier faults of which it has left no trace on the nodes.
+
+    A fault that may have corrupted a disk remains, because the backup may contain the corruption.
+    """
+    restores = (fault for fault in injections if fault.restore and not fault.restore.rejection)
+    restore = max(restores, key=lambda fault: fault.from_ns, default=None)
+    if restore is None:
+        return injections
+
+    def is_erased(fault: Injection) -> bool:
+        has_ended = fault.until_ns is not None and fault.until_ns <= restore.from_ns
+        return has_ended and fault.effects is not None and not fault.has_effect(*UNRELIABLE_DISK)
+
+    return [fault for fault in injections if fault is not restore and not is_erased(fault)]
 
 
 def only_maintenance(injections: Iterable[Injection]) -> bool:

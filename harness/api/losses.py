@@ -1,6 +1,10 @@
 """The statistics of lost writes."""
 
+from collections.abc import Sequence
+
 from msgspec import Struct
+
+from harness.text import plural
 
 CONSISTENT = "consistent with the mode"
 
@@ -31,17 +35,43 @@ class Rpo(Struct, frozen=True, kw_only=True):
     """None if no fault hindered the replication during that span, and for a system without a primary."""
 
 
+class RestoreLosses(Struct, frozen=True, kw_only=True):
+    """The acknowledged writes that a restore from a backup did not bring back. No mode accounts for them."""
+
+    missing: int = 0
+    """The writes that the restored data had to contain. Each is a violation."""
+    rpo: Rpo = Rpo()
+    """The writes that followed the backup and the archived log. `seconds` is the time from the first of them to
+    the last acknowledgement before the restore."""
+
+
+def describe_restores(restores: Sequence[RestoreLosses]) -> str:
+    """Return a clause about the restores of one or several runs, which gives the longest RPO."""
+    subject = "the restore" if len(restores) == 1 else plural(len(restores), "restore")
+    if missing := sum(restore.missing for restore in restores):
+        return f"{subject} lacked {plural(missing, 'acknowledged write')} that had to be restored"
+    rpo = max((restore.rpo for restore in restores), key=lambda rpo: (rpo.seconds, rpo.operations))
+    if not rpo.operations:
+        return f"{subject} brought back every acknowledged write"
+    bound = "" if len(restores) == 1 else "up to "
+    later = plural(rpo.operations, "later write")
+    return f"{subject} had an RPO of {bound}{rpo.seconds:.2f} s ({later} not restored)"
+
+
 class Losses(Struct, frozen=True, kw_only=True):
     """How many acknowledged writes are missing from the final state. Each operation counts once."""
 
     looked_for: int
     """The acknowledged writes whose keys were read at the end of the run."""
     lost: int
+    """The missing writes, except those in `restores`."""
     permitted: int = 0
     assumed: int = 0
     """Those of the `permitted` losses for which neither node events nor a disk log show the required copies."""
     forbidden: int = 0
     rpo: Rpo = Rpo()
+    restores: tuple[RestoreLosses, ...] = ()
+    """One item for each restore that has finished, in time order."""
 
     @property
     def unproved(self) -> int:

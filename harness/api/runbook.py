@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from harness.api.contract import Contract, Failover
 from harness.api.events import Elected, NodeEvent, Stored
-from harness.api.injection import DAMAGE, UNRELIABLE_DISK, Effect, Injection
+from harness.api.injection import DAMAGE, UNRELIABLE_DISK, Effect, Injection, since_restore
 from harness.api.machine import UnexpectedExit
 from harness.api.server_failures import was_stopped_by_signal
 
@@ -45,6 +45,7 @@ def reason(
     """
     if contract.failover.kind is Failover.MANUAL:
         return "only an operator can promote a node"
+    injections = since_restore(injections)
     if contract.copies.quorum_shrinks:
         if any(injection.compared for injection in injections):
             return "no member had a quorum"

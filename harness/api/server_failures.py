@@ -18,7 +18,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.api.contract import Contract
-from harness.api.injection import UNRELIABLE_DISK, Effect, Injection
+from harness.api.injection import UNRELIABLE_DISK, Effect, Injection, since_restore
 from harness.api.machine import UnexpectedExit
 
 CHECK = "servers"
@@ -227,8 +227,9 @@ def why_not_covered(
 
     `absent` contains all nodes that did not return. A fault on another node's disk or clock counts only if that
     node is among them, or if it destroyed data in a system without elections. A server may rightly refuse to
-    follow a primary that has lost its data.
+    follow a primary that has lost its data. After a restore, every server must start from the restored data.
     """
+    faults = since_restore(faults)
     uncovered = [fault for fault in faults if not _is_covered(fault, node, kind, contract, absent)]
     if harmful := [fault for fault in uncovered if not _only_fails_over(fault)]:
         likeliest = max(harmful, key=lambda fault: (node in fault.targets, fault.from_ns))
@@ -255,7 +256,9 @@ def _is_covered(
     effects = set(fault.effects) - COVERED
     if kind is AbsenceKind.NOT_REPLICATING:
         # The server has started, so it has survived a failed disk, and the adapter has rejoined an erased one.
-        return effects <= {*_FAILOVER, Effect.DISK_FAILED, Effect.DISK_LOST, Effect.CLOCK_CHANGED}
+        erasure = (Effect.DISK_LOST, Effect.REMOVED)
+        return effects <= {*_FAILOVER, *erasure, Effect.DISK_FAILED, Effect.CLOCK_CHANGED}
+    effects.discard(Effect.REMOVED)
     if not effects:
         return True
     if not effects.issubset(MAY_STOP_A_SERVER) or {node, *absent}.intersection(fault.targets):

@@ -16,7 +16,7 @@ from harness.api.checker import CheckResult, ExplanationLine, LossSite, Uncertai
 from harness.api.configuration import Copy, FaultPattern, Measurement
 from harness.api.contract import SCENARIO_GUARANTEE, Guarantee, StorageRules
 from harness.api.injection import Injection
-from harness.api.losses import Rpo
+from harness.api.losses import RestoreLosses, Rpo, describe_restores
 from harness.api.progress import NODE_READS
 from harness.api.run_state import RunState
 from harness.history.history import Int64
@@ -345,6 +345,8 @@ class RunOutcome(Struct, frozen=True, kw_only=True):
     Reports say that they are *consistent with* the mode."""
     forbidden: int | None = None
     rpo: Rpo | None = None
+    restores: tuple[RestoreLosses, ...] = ()
+    """What each restore from a backup did not bring back. `lost` and `rpo` do not include these writes."""
     rto: float | None = None
     """The longest outage after the first fault, in seconds. None if there was no outage, or if one never ended."""
     timing: Timing = Timing()
@@ -497,5 +499,10 @@ def _passed_headline(result: RunResult) -> str:
         return "no check found a violation, but the run was not checked for lost writes"
     lost = lost_of(result.lost, result.looked_for)
     if result.assumed:
-        return f"{lost}, which is consistent with {result.mode}"
-    return f"{lost}, and {result.mode} permits it" if result.lost else lost
+        lost += f", which is consistent with {result.mode}"
+    elif result.lost:
+        lost += f", and {result.mode} permits it"
+    if not result.restores:
+        return lost
+    is_complete = not any(restore.rpo.operations or restore.missing for restore in result.restores)
+    return f"{describe_restores(result.restores)}; {'' if is_complete else 'apart from that, '}{lost}"

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from harness import features
 from harness.analysis.observers import LOG_LIMIT
 from harness.api import Cluster
+from harness.api.backups import Backups
 from harness.api.capabilities import RottingDisk, TracesFiles
 from harness.api.conditions import EVENTS
 from harness.api.contract import Contract
@@ -120,6 +121,9 @@ class RunContext:
         """Removes secrets. Apply it to all text from the system before recording that text."""
         self.plan: Plan = dict(enumerate(zip(self.scenario.injections, faults, strict=True)))
         """For each injection id, the scenario's step and the fault that it injects."""
+        self.uses_backups = any(Backups in fault.needs for fault in faults)
+        if self.uses_backups and isinstance(self.system, Backups):
+            self.system.backups_planned = True
         self.condition_kinds = {condition.kind for condition in conditions_in(self.scenario.steps)}
         self._injection_ids = itertools.count(_STEERED_IDS if steering else len(self.plan))
         self.nodes = self.contract.nodes
@@ -205,8 +209,9 @@ class RunContext:
 
     @cached_property
     def records_keys(self) -> bool:
-        """Whether `written_keys` is filled. In a simulation, only bit rot needs it."""
-        return self.observed or any(RottingDisk in fault.needs for _, fault in self.plan.values())
+        """Whether `written_keys` is filled. In a simulation, only bit rot and backups need it."""
+        has_bit_rot = any(RottingDisk in fault.needs for _, fault in self.plan.values())
+        return self.observed or has_bit_rot or self.uses_backups
 
     @cached_property
     def traffic(self) -> Traffic:

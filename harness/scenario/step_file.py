@@ -79,6 +79,7 @@ _MOST_RECURRING = 100_000
 _PERIOD = ("since", "after")
 CONDITION_KEYS: Mapping[ConditionKind, tuple[str, ...]] = {
     ConditionKind.TRIGGERED: (),
+    ConditionKind.BACKING_UP: (),
     ConditionKind.ACKNOWLEDGED: ("of", *_PERIOD),
     ConditionKind.TRIED: ("of", *_PERIOD, "seconds"),
     ConditionKind.STORED_ALONE: (*_PERIOD, "seconds"),
@@ -98,6 +99,7 @@ CONDITION_KEYS: Mapping[ConditionKind, tuple[str, ...]] = {
     **dict.fromkeys(TOTALS, _PERIOD),
     ConditionKind.TOOK_EFFECT: ("count",),
     ConditionKind.NEEDED_ROOM: ("count",),
+    ConditionKind.INTERRUPTED: (),
     ConditionKind.JUST_VOTED: _PERIOD,
     ConditionKind.LONGER_LOG: ("seconds",),
     ConditionKind.KEPT_WAITING: ("count", "seconds"),

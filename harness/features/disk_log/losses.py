@@ -56,7 +56,7 @@ def may_permit_loss(contract: Contract, faults: Collection[tuple[Inject, Fault]]
     destroyed = sum(
         1 if step.target in (*_SINGLE_NODES, *contract.nodes) and not repeats else len(contract.nodes)
         for (step, _), of_fault in zip(faults, effects, strict=True)
-        if set(_DESTRUCTIVE).intersection(of_fault or ())
+        if set(_DESTRUCTIVE).intersection(of_fault or ()) and Effect.RESTORED not in (of_fault or ())
     )
     return destroyed >= _least_destroyed(contract, present)
 

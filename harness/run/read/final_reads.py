@@ -63,7 +63,8 @@ class ReadingPhase(Phase[Reading]):
                 await self._read_set(run.workload)
             else:
                 await self._read_keys()
-            await run.with_grace(evaluate_invariants(run, self._recovery))
+            absent = {absence.node for absence in self._recovery.absences}
+            await run.with_grace(evaluate_invariants(run, absent))
         return self.result
 
     @property

@@ -1,11 +1,13 @@
-"""Evaluates the workload's invariants after the final reads. The checker `integrity` interprets the results.
+"""Evaluates the workload's invariants after the final reads, and after a restore.
 
-They are separate from the final reads, so that a slow invariant cannot hide a lost write.
+They are separate from the final reads, so that a slow invariant cannot hide a lost write. The checker `integrity`
+interprets the results.
 """
+
+from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from harness.api.run_state import Recovery
 from harness.api.system import Role
 from harness.history.history import Invocation, Outcome
 from harness.run.context import RunContext
@@ -16,9 +18,8 @@ from harness.tasks import polls, together
 _PAUSE_S = 1.0
 
 
-async def evaluate_invariants(run: RunContext, recovery: Recovery) -> None:
-    """Evaluate each invariant on each node that works. Other checks report the nodes that do not."""
-    absent = {absence.node for absence in recovery.absences}
+async def evaluate_invariants(run: RunContext, absent: Collection[str]) -> None:
+    """Evaluate each invariant on each node that works and is not `absent`. Other checks report the others."""
     for read in run.workload.invariant_reads:
         statuses = await ask(run.system, tuple(node for node in run.nodes if node not in absent))
         nodes = (node for node, status in statuses.items() if status.role is not Role.UNKNOWN)

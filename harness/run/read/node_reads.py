@@ -22,7 +22,7 @@ from harness.api.capabilities import Switch
 from harness.api.progress import NodeReading
 from harness.api.system import database_pids
 from harness.api.workload import DELETED, TEMPORARY, Element
-from harness.history.history import Operation, Outcome
+from harness.history.history import Invocation, Operation, Outcome
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, unless
 from harness.run.monitors.status import applied_offset, ask
@@ -47,9 +47,14 @@ Offsets = Mapping[Element, int]
 
 async def read_keys(run: RunContext, keys: Iterable[str], node: str) -> list[Operation] | None:
     """Read keys from a node into the history. Return None at the first failure, or if the clients have stopped."""
+    return await perform_reads(run, run.workload.final_reads(keys, node))
+
+
+async def perform_reads(run: RunContext, invocations: Iterable[Invocation]) -> list[Operation] | None:
+    """Perform reads in turn while the clients work. The result is as in `read_keys`."""
     reads = []
     async with harness_session(run) as session:
-        for invocation in run.workload.final_reads(keys, node):
+        for invocation in invocations:
             if run.state.workload.stopped_ns is not None:  # the read would count as a final read
                 return None
             result = await session.perform(invocation)

@@ -271,6 +271,7 @@ _EVALUATORS: Mapping[ConditionKind, Callable[[Window], PreconditionResult]] = {
     ConditionKind.REBUILDING: _rebuilding,
     ConditionKind.TOOK_EFFECT: effect_conditions.took_effect,
     ConditionKind.NEEDED_ROOM: effect_conditions.needed_room,
+    ConditionKind.INTERRUPTED: effect_conditions.interrupted,
     ConditionKind.OUT_OF_ROOM: effect_conditions.ran_out_of_room,
     ConditionKind.STORED_AGAIN: effect_conditions.stored_again,
     ConditionKind.TORN: effect_conditions.torn,

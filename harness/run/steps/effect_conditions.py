@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import groupby, pairwise
 
 from harness.api.fault_scenario import SOME_WRITES
-from harness.api.injection import Injection
+from harness.api.injection import Effect, Injection
 from harness.api.runbook import POWER_CUT
 from harness.api.system import Role
 from harness.history.history import Outcome
@@ -32,6 +32,27 @@ def took_effect(window: Window) -> PreconditionResult:
     servers = "servers" if len(affected) > 1 else "server"
     text = f"{injection.phrase} affected the {servers} on {', '.join(affected)}"
     return window.counted(text, len(affected))
+
+
+def interrupted(window: Window) -> PreconditionResult:
+    """Check that a node crashed while its backup ran. That depends on timing, so a miss is only not tested."""
+    backup = window.injection
+    has_succeeded = backup.backed_up_node is not None
+    nodes = set(backup.intended_targets)
+    for crash in window.observed.injections:
+        is_crash = crash.injection_proven and crash.has_effect(Effect.KILLED, Effect.PARTLY_KILLED)
+        if not is_crash or nodes.isdisjoint(crash.targets):
+            continue
+        # A backup can fail before the fault has confirmed the crash. One that succeeded may have preceded it.
+        crashed_ns = (crash.injected_ns or 0) if has_succeeded else crash.from_ns
+        if backup.from_ns <= crash.from_ns and crashed_ns <= (backup.injected_ns or 0):
+            after_ms = (crash.from_ns - backup.from_ns) / 1e6
+            outcome = "reported success" if has_succeeded else "failed"
+            text = (
+                f"{', '.join(sorted(nodes))} crashed {after_ms:,.0f} ms into a backup, which then {outcome}"
+            )
+            return window.fact(text, met=True)
+    return window.impossible("a crash during a backup was not tested, because the backup ended too soon")
 
 
 def needed_room(window: Window) -> PreconditionResult:

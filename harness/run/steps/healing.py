@@ -12,7 +12,7 @@ from harness.api.system import (
 from harness.randomness import Draws
 from harness.run.context import RunContext
 from harness.run.interrupts import call_when_set
-from harness.run.read import final_reads
+from harness.run.read import final_reads, restore_reads
 from harness.run.steps.nemesis import Nemesis
 from harness.run.steps.targets import SILENT_S, Targets
 from harness.run.workload.traffic import MOST_SINGLE_WRITES
@@ -47,6 +47,8 @@ def new_nemesis(run: RunContext) -> Nemesis:
         restart_s=2 * (run.state.startup.first_start_s or 0),
         pause_clients=pause_clients,
         on_promoted=partial(final_reads.read_promoted, run) if run.observed else None,
+        read_nodes=partial(restore_reads.read_before, run),
+        on_restored=partial(restore_reads.evaluate_after, run),
     )
 
 

@@ -9,7 +9,7 @@ The task of an injection proceeds as follows:
 1. It resolves its target to nodes. If the fault has a *trigger*, which is a point at which a simulated node is
    stopped, it waits until one of these nodes reaches that point, and targets only that node.
 2. It injects the fault. With `quiet`, the clients are paused during 1 and 2.
-3. It waits until the heal is requested. A promotion or a switchover has no duration, and does not wait.
+3. It waits until the heal is requested. A promotion, a switchover or a restore does not wait.
 4. It collects *evidence*, which consists of observations of whether the fault took effect.
 5. It heals the fault.
 
@@ -26,6 +26,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness import plugins
+from harness.api.backups import Backups
 from harness.api.capabilities import StopsAtTriggers, Trigger
 from harness.api.fault import Fault, World, effects_of
 from harness.api.injection import DAMAGE, Effect, Evidence, Injection, Omission, idle
@@ -111,6 +112,10 @@ class Nemesis:
     """The time that is added to the timeout of a heal, because an adapter may wait for its server to start."""
     on_promoted: Callable[[str], Coroutine[Any, Any, None]] | None = None
     """Awaited for each node that an injection has promoted."""
+    read_nodes: Callable[[tuple[str, ...]], Coroutine[Any, Any, None]] | None = None
+    """Awaited with the targets of a fault that needs `Backups`, just before the injection."""
+    on_restored: Callable[[], Coroutine[Any, Any, None]] | None = None
+    """Awaited when the servers have been started after a restore."""
     pause_clients: Callable[[Draws], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext
     """Pauses the clients during an injection whose step sets `quiet`."""
 
@@ -203,12 +208,15 @@ class Nemesis:
             active.injected.set()
             if injection.has_effect(Effect.PROMOTED) and injection.injection_proven:
                 await self._after_promotion(injection)
-            elif _lasts_until_healed(active.step, planned.effects or ()):
+            elif not injection.restore and _lasts_until_healed(active.step, planned.effects or ()):
                 await active.heal_requested.wait()
             injection = await self._collect_evidence(injection, active.fault)
         finally:
             if injection is not None:
                 await self._heal(injection, active.fault)
+        if injection.restore and not injection.restore.rejection and self.on_restored:
+            with contextlib.suppress(Interrupted):
+                await unless(self._ending.wait(), self.on_restored())
 
     async def _resolve(self, active: ActiveFault, planned: Injection, draws: Draws) -> Injection | None:
         """Return the injection with its targets. If it has none, record the reason and return None."""
@@ -222,6 +230,8 @@ class Nemesis:
                 resolved = await unless(
                     active.heal_requested.wait(), self._find_targets(target, active, draws)
                 )
+            if Backups in fault.needs and self.read_nodes:
+                await unless(active.heal_requested.wait(), self.read_nodes(resolved.nodes))
         except Interrupted:
             if self._ending.is_set():
                 why = "the run ended before its targets were found"

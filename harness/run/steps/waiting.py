@@ -16,6 +16,7 @@ from harness.api.injection import Injection
 from harness.api.steps import MOST_ADVANCED, Wait
 from harness.api.system import NodeStatus, Role, primary_of, shortest_timeout_s
 from harness.errors import NodeError
+from harness.randomness import Draws, derive
 from harness.record.result import PreconditionResult
 from harness.run.context import RunContext
 from harness.run.monitors.status import applied_offset
@@ -29,6 +30,9 @@ ASK_EVERY_S = 0.03
 POLL_S = 0.05
 _POLL_SHARE = 0.02
 
+_BACKUP_SHARE = 0.5
+"""A wait ends within this share of the duration of a backup, which leaves the next step time to inject a fault."""
+
 _EVENT_TEXTS = {
     ConditionKind.NEXT_WRITE: ("writes were being acknowledged", "no write was acknowledged"),
     ConditionKind.NEW_PRIMARY: ("a new primary took over", "no new primary took over"),
@@ -40,6 +44,7 @@ _EVENT_TEXTS = {
     ConditionKind.REPLICAS_RECOVERED: ("all replicas came back", "not all replicas came back"),
     ConditionKind.OVERDUE: ("a write became overdue", "no write became overdue"),
     ConditionKind.TRIGGERED: ("a node reached the trigger", "no node reached the trigger"),
+    ConditionKind.BACKING_UP: ("a backup had begun", "no backup began"),
 }
 """How to say that each event happened, and that it did not."""
 
@@ -128,6 +133,8 @@ class RunConditions:
                 await run.traffic.wait_until_overdue(shortest_timeout_s(run.system) / 3)
             case ConditionKind.TRIGGERED:
                 await _triggered(condition.of[0], named)
+            case ConditionKind.BACKING_UP:
+                await _backing_up(run, condition.of[0], named)
             case _:
                 raise AssertionError(f"no event is implemented for the condition {condition.kind}")
 
@@ -151,6 +158,21 @@ async def _triggered(name: str, named: Named) -> None:
     # Unlike a missed trigger, a missed crash point is recorded as an injection, whose evidence shows no effect.
     if not (named[name].fault.trigger or any(evidence.shown for evidence in injection.injected)):
         raise NodeError("no node reached the crash point")
+
+
+async def _backing_up(run: RunContext, name: str, named: Named) -> None:
+    """Wait until a backup is likely to be in progress, whether it takes milliseconds or seconds."""
+    if name in named:
+        await named[name].resolved.wait()
+    backup = named[name].injection if name in named else None
+    if backup is None or backup.never_injected:
+        raise NodeError("no backup began")
+    previous_ns = 0
+    for earlier in run.injections.injections:
+        if earlier.injected_ns and earlier.backed_up_node:
+            previous_ns = earlier.injected_ns - earlier.from_ns
+    share = _BACKUP_SHARE * Draws(derive(run.scenario.seed, "backup", backup.id)).unit()
+    await asyncio.sleep((backup.from_ns + share * previous_ns - run.clock.now_ns()) / 1e9)
 
 
 async def _replicas_recovered(run: RunContext, targets: Targets) -> None:

@@ -240,12 +240,13 @@ def _lacking_writes(
     acknowledger = facts.primary_of(first) or "the system"
     ids = list(dict.fromkeys(write.id for write in writes))
     read_ns = facts.read_ns(first.key) or facts.stopped_ns
+    why = _why_required(injection, backup, requirement)
     has_gap = requirement is Requirement.ARCHIVE and injection.restore and injection.restore.gap
     diagnosis = Diagnosis(
         clause="incomplete-restore",
         title=title,
         sentence=f"At {at(first.end_ns)} {acknowledger} acknowledged {first.element}. The restore at "
-        f"{at(injection.from_ns)} did not bring it back, although {_why_required(injection, backup, requirement)}.",
+        f"{at(injection.from_ns)} did not bring it back, although {why}.",
         operations=ids,
         lost=True,
         lost_ns=injection.injected_ns,

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from checkers.evidence.facts import RunFacts, facts_of
 from checkers.evidence.fault_effects import FOREVER, active_injections
 from checkers.evidence.restarts import exits_ns
+from checkers.evidence.restored_writes import restored_writes
 from harness.api.checker import CLIENTS, Cause, Effect, Elected, FailoverCount, Injection, RecordedRun, Role
 from harness.api.progress import StatusSample
 
@@ -68,7 +69,17 @@ class _Term(Struct, frozen=True, kw_only=True):
 
 
 def failovers(run: RecordedRun) -> tuple[Takeover, ...]:
-    """Return the failovers that led to the final state, oldest first."""
+    """Return the failovers that led to the final state, or to the state before a restore, oldest first."""
+    facts = facts_of(run)
+    periods = [*(restore.before for restore in facts.derived(restored_writes)), facts]
+    takeovers: list[Takeover] = []
+    for period in periods:
+        since_ns = period.restores[-1].from_ns if period.restores else 0
+        takeovers += (takeover for takeover in _failovers_until_end(period) if takeover.at_ns >= since_ns)
+    return tuple(takeovers)
+
+
+def _failovers_until_end(run: RecordedRun) -> tuple[Takeover, ...]:
     if run.final_primary is None:
         return ()
     for rule in RULES:

@@ -6,7 +6,7 @@ The problem
 A restore takes the cluster back in time, so the final state lacks writes for four different reasons:
 
 1. The write was already *gone* before the restore, for example because a failover had dropped it.
-2. The restore had to contain it, because it was in the backup or in the archived log, or preceded a restored write.
+2. The restore had to contain it, because it was in the backup or the archived log, or preceded a restored write.
 3. It followed all of those, and belongs to the recovery point objective (RPO) of the restore.
 4. It was restored, and a later fault lost it.
 
@@ -16,8 +16,8 @@ Invariants
 A write belongs to the first restore that ended after its invocation and after the last read that showed it. The
 *last primary* is the primary before that restore, and its log is the *surviving timeline*.
 
-- A write is *held* if it was certainly on the surviving timeline. Either a read from the last primary showed it, or
-  no fault and no change of the primary came between the write and the last acknowledgement before the restore.
+- A write is *held* if it was certainly on the surviving timeline. Either the last primary showed it in a read,
+  or no fault and no change of primary came between the write and the last acknowledgement before the restore.
 - A write is *gone* if the last primary showed a later write but not this one, or if a reported election dropped
   it. It also counts as gone if it is not held and a later write was restored.
 - A write that is neither held nor gone is required only if the evidence is independent of the timeline.
@@ -250,7 +250,7 @@ class RestoredWrites:
         return self._shown_by(self._reads_of_last_primary)
 
     def _reads_from(self, node: str, until_ns: int) -> list[Operation]:
-        """Return a node's reads that ended by `until_ns`, since its last restart and the last change of primary."""
+        """Return a node's reads up to `until_ns`, since its last restart and the last change of primary."""
         changes_ns = [term.first_ns for term in self._terms]
         changes_ns += (restart.from_ns for restart in restarts_of(self._facts, node, partial=True))
         changes_ns += (loss.from_ns for loss in self._facts.destructions if loss.node == node and loss.disk)

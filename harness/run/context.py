@@ -121,9 +121,6 @@ class RunContext:
         """Removes secrets. Apply it to all text from the system before recording that text."""
         self.plan: Plan = dict(enumerate(zip(self.scenario.injections, faults, strict=True)))
         """For each injection id, the scenario's step and the fault that it injects."""
-        self.uses_backups = any(Backups in fault.needs for fault in faults)
-        if self.uses_backups and isinstance(self.system, Backups):
-            self.system.backups_planned = True
         self.condition_kinds = {condition.kind for condition in conditions_in(self.scenario.steps)}
         self._injection_ids = itertools.count(_STEERED_IDS if steering else len(self.plan))
         self.nodes = self.contract.nodes
@@ -206,6 +203,11 @@ class RunContext:
         """Whether `writes` and `samples` are filled, because a condition or a round needs them."""
         has_rounds = bool(rounds_in(self.scenario.steps)) or any(part.has_rounds for part in self.features)
         return has_rounds or not self.condition_kinds.issubset(EVENTS)
+
+    @property
+    def uses_backups(self) -> bool:
+        """Whether a planned fault takes or restores a backup."""
+        return any(Backups in fault.needs for _, fault in self.plan.values())
 
     @cached_property
     def records_keys(self) -> bool:

@@ -4,6 +4,7 @@ import asyncio
 
 from harness import plugins
 from harness.api import wait_for_roles
+from harness.api.backups import Backups
 from harness.api.interfaces import ColdStandby, Diagnostics, ServerConfiguration
 from harness.api.run_state import Skip, Startup
 from harness.api.system import (
@@ -63,6 +64,8 @@ class StartupPhase(Phase[Startup]):
         """Start the system and record its first primary, or raise a NodeError that says why it did not come up."""
         run = self._run
         system = run.system
+        if isinstance(system, Backups):
+            system.backups_planned = run.uses_backups
         async with harness_session(run) as session:
             if warning := await set_up(system, run.cluster, on_repair=run.incidents.record_repair):
                 run.incidents.warn(warning)

@@ -152,6 +152,8 @@ class Where:
     nodes: int | None = None
     settings: Mapping[str, Any] = field(default_factory=dict)
     workload: str | None = None
+    fault_scenario: str | None = None
+    """For a bug whose faults fuzzing does not generate, the scenario of the matrix whose steps it uses instead."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

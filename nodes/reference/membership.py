@@ -36,7 +36,7 @@ def remove_member(core: NodeCore, primary: Primary, request: int, name: str, now
         protection.propose(now, members={**record.members, name: REMOVED}, joining=None)
     confirmed = protection.confirmed()
     is_copied = protection.acknowledgeable(protection.fully_copied(confirmed), confirmed) >= core.commit
-    _answer(core, primary, request, done=is_copied and _is_permanent(core, primary, now))
+    _answer(core, primary, request, done=is_copied and _is_permanent(core, primary, name, now))
     return None
 
 
@@ -47,7 +47,7 @@ def add_member(core: NodeCore, primary: Primary, request: int, name: str, now: i
         if refusal := _unfinished_change(primary, name, now):
             return refusal
         primary.protection.propose(now, members={**record.members, name: AWAITED})
-    _answer(core, primary, request, done=_is_permanent(core, primary, now))
+    _answer(core, primary, request, done=_is_permanent(core, primary, name, now))
     return None
 
 
@@ -96,13 +96,13 @@ def _hand_over(core: NodeCore, primary: Primary, request: int, now: int) -> str 
     return None
 
 
-def _is_permanent(core: NodeCore, primary: Primary, now: int) -> bool:
-    """Return whether every later primary will know the record. An operator may promote any member."""
+def _is_permanent(core: NodeCore, primary: Primary, name: str, now: int) -> bool:
+    """Return whether every later primary will know the change of `name`. An operator may promote any member."""
     protection = primary.protection
     record = protection.record
     if core.settings.leased:
         return primary.is_current(now) and protection.stable
-    peers = (peer for peer in primary.feeds if record.members.get(peer, REMOVED) not in (REMOVED, AWAITED))
+    peers = record.members.keys() - {core.name, name}
     return all(primary.feeds[peer].record == record.version for peer in peers)
 
 

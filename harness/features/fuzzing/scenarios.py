@@ -46,6 +46,8 @@ from harness.features.fuzzing.fault_steps import (
 )
 from harness.randomness import Draws, derive
 from harness.scenario import assembly, editing, plugin_facts, scenario_file
+from harness.scenario.builtin import planning
+from harness.scenario.builtin.fault_scenarios import FAULT_SCENARIOS
 from harness.scenario.builtin.leaderless import by_count, injection_by_count
 from harness.scenario.fault_catalog import in_fuzzing
 from harness.scenario.scenario import DEFAULT_SYSTEM, SIMULATOR, Scenario
@@ -105,6 +107,8 @@ class FuzzTarget(Struct, frozen=True, kw_only=True):
     nodes: int | None = None
     settings: Mapping[str, Any] = {}
     workload: str | None = None
+    fault_scenario: str | None = None
+    """A scenario of the matrix whose steps replace the generated plan, unless `faults` are given."""
     span_s: float = SPAN_S
     last_s: float = LAST_S
     rate: float = RATE
@@ -157,6 +161,8 @@ def scenario(seed: int, fuzz_target: FuzzTarget) -> Scenario:
     span_s = round(fuzz_target.span_s * timing.scale * (LONG_FACTOR if long else 1), 3)
     generated = replace(generated, time_limit_s=span_s, final_power_cut=wants_final_cut and timing.final_cut)
     generated = fuzz_target.applied_to(generated)
+    if fuzz_target.fault_scenario and not fuzz_target.faults:
+        return planning.with_steps(generated, FAULT_SCENARIOS[fuzz_target.fault_scenario].steps)
     if not simulated and plugin_facts.knows_mode(fuzz_target.system):
         return _from_table(draws, generated, timing, fuzz_target)
     # A real run is costly to start, so its plan fills it. Many careless promotions would make it inconclusive.

@@ -187,6 +187,7 @@ def planted(bug: Bug) -> FuzzTarget:
         nodes=bug.where.nodes,
         settings={**bug.where.settings, BUG: bug.name},
         workload=bug.where.workload,
+        fault_scenario=bug.where.fault_scenario,
     )
 
 

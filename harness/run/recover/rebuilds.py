@@ -67,6 +67,18 @@ async def operate(run: RunContext) -> None:
     await together(_Caretaker(run, node).watch() for node in run.cluster.machines)
 
 
+def record_missing_members(run: RunContext) -> None:
+    """Mark the heal of each removal as unproven if the node could not be added before the recovery ended.
+
+    The cluster or the adapter may be the cause, so the node's absence is inconclusive and no violation.
+    """
+    for node in run.world.removed:
+        removals = (fault for fault in run.injections.injections if fault.has_effect(Effect.REMOVED))
+        *_, removal = (fault for fault in removals if node in fault.targets)
+        evidence = Evidence(what=f"{node} could not be added to the cluster again", shown=False)
+        run.injections.record(replace(removal, healed=(*removal.healed, evidence)))
+
+
 class _Caretaker:
     """Watches one node."""
 

@@ -41,6 +41,7 @@ from harness.run.monitors.status import ask, describe_status_errors
 from harness.run.phase import Phase
 from harness.run.recover.absences import RecoveryWatch, restart_crashed_servers
 from harness.run.recover.promotion import REACH_S, promote_most_advanced
+from harness.run.recover.rebuilds import record_missing_members
 from harness.run.start.readiness import (
     STILL_S,
     DataMissingError,
@@ -78,6 +79,7 @@ class RecoveryPhase(Phase[Recovery]):
                 await self._recover_and_watch()
             else:
                 await run.with_grace(self._recover())
+        record_missing_members(run)
         return self.result
 
     async def _recover_and_watch(self) -> None:

@@ -13,12 +13,13 @@ from nodes.reference.bugs import (
     disks,
     elections,
     maintenance,
+    operations,
     outcomes,
     published,
     recovery,
 )
 
-_FILES = (acknowledgement, elections, recovery, outcomes, disks, published, maintenance, deletes)
+_FILES = (acknowledgement, elections, recovery, outcomes, disks, published, maintenance, deletes, operations)
 
 BUGS: Mapping[str, Bug] = {bug.name: bug for file in _FILES for bug in file.BUGS}
 """All planted bugs of the store, by name."""

@@ -8,7 +8,7 @@ from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where
 
 
-def _leads_alone(condition: str) -> tuple[Edit, ...]:
+def leads_alone(condition: str) -> tuple[Edit, ...]:
     """Return edits that make a candidate elect itself, in a much higher epoch, whenever `condition` is true."""
     return (
         Edit("election.py", "import Ballot,", "import Ballot, Record,"),
@@ -73,7 +73,7 @@ BUGS = (
     Bug(
         name="first-node-back-leads",
         summary="A restarted node that cannot reach any other node becomes primary, even with stale data.",
-        edits=_leads_alone("core.heard_of is None and not core.connected"),
+        edits=leads_alone("core.heard_of is None and not core.connected"),
         where=Where(modes=(Mode.QUORUM, Mode.SEMI_SYNC)),
         needs=("kill",),
     ),
@@ -87,7 +87,7 @@ BUGS = (
                 "if not core.may_vote and all(peer.blank for peer in core.connected.values()):\n"
                 '        return "waits',
             ),
-            *_leads_alone("not core.may_vote"),
+            *leads_alone("not core.may_vote"),
         ),
         where=Where(modes=(Mode.QUORUM, Mode.SEMI_SYNC)),
         needs=("disk-loss", "kill"),

@@ -7,7 +7,7 @@ scenarios in which the bug can be triggered, and `needs` names the faults that t
 from harness.api.contract import Mode
 from harness.api.planning import Bug, Edit, Where
 
-_GAPS_FILLED = (
+GAPS_FILLED = (
     Edit("replica.py", "import frames_in, position", "import encode, frames_in, position"),
     Edit(
         "replica.py",
@@ -80,7 +80,7 @@ BUGS = (
                 "truncate(message.common",
                 "truncate(max(core.snapshots.floor, message.common - 1)",
             ),
-            *_GAPS_FILLED,
+            *GAPS_FILLED,
         ),
         where=_REJOIN,
         needs=("partition", "kill"),
@@ -203,7 +203,7 @@ BUGS = (
         edits=(
             Edit("replication.py", "feed.stop()\n        while", "feed.sent = core.log.base\n        while"),
             Edit("replication.py", "common >= core.log.base:", "True:"),
-            *_GAPS_FILLED,
+            *GAPS_FILLED,
         ),
         where=Where(modes=(Mode.ASYNC, Mode.QUORUM), settings={**_OFTEN, "retain_kb": 0}),
         needs=("partition", "kill"),

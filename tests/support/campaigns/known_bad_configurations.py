@@ -66,6 +66,10 @@ STORE = (
     _bug("replicas-stopped", Mode.SYNC, "absent-member-not-awaited", loses=True, failover="manual"),
     _bug("stale-node-returns", Mode.QUORUM, "first-node-back-leads", loses=True),
     _bug("replica-rebuilt", Mode.QUORUM, "half-made-copy-leads", loses=True),
+    _bug("backup-restored", Mode.QUORUM, "backup-without-the-log"),
+    _bug("backup-restored", Mode.QUORUM, "restore-drops-multi-valued-keys"),
+    _bug("member-replaced", Mode.QUORUM, "removed-node-leads"),
+    _bug("member-replaced", Mode.QUORUM, "new-member-inherits-progress"),
     _bug("combinations", Mode.QUORUM, "log-never-flushed"),
 )
 

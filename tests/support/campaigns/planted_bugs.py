@@ -274,6 +274,7 @@ class SelfTesting:
             nodes=hints.nodes,
             settings={**hints.settings, **fuzz_target.settings},
             workload=hints.workload,
+            fault_scenario=hints.fault_scenario,
         )
 
     def _checker(self, run: JournalEntry) -> str | None:

@@ -87,6 +87,10 @@ CAPABILITIES = {
     "MongoDB": _release("MongoDB", "8.3.7"),
     "MySQL": _release("MySQL", "8.4.2"),
     "Valkey": _release("Valkey", "9.1.0"),
+    "PostgreSQL 15.4": _release("PostgreSQL", "15.4"),
+    "PostgreSQL 15.8": _release("PostgreSQL", "15.8"),
+    "Redis 6.2": _release("Redis", "6.2.6"),
+    "Redis 7.2": _release("Redis", "7.2.4"),
     "Compose": Capability(
         f"test -e {shlex.quote(str(IMAGE))}",
         "the Compose examples have no image: run `.ci/host compose`",

@@ -97,7 +97,7 @@ class Durability(Checker):
         }
         losses = totals.losses(ledger, run)
         if losses:
-            losses = replace(losses, restores=restores.count_losses(facts))
+            losses = restores.add_statistics(facts, losses)
         summary = _summary(run, acknowledged, losses) + _missing_key_error(facts, rows)
         if run.state.reading.read_through:
             statistics["duplicates"] = len(ledger.duplicates())

@@ -37,7 +37,7 @@ from harness.api.checker import (
     violation,
 )
 from harness.api.injection import DAMAGE, Restore
-from harness.api.losses import RestoreLosses, Rpo
+from harness.api.losses import Losses, RestoreLosses, Rpo
 from harness.text import first_few, plural
 
 _KINDS = {
@@ -91,15 +91,18 @@ def classify(facts: RunFacts, rows: Iterable[int]) -> Iterator[LostElement]:
     yield from _classify_in_period(facts, remaining)
 
 
-def count_losses(facts: RunFacts) -> tuple[RestoreLosses, ...]:
-    """Return the statistics of each restore that succeeded."""
+def add_statistics(facts: RunFacts, losses: Losses) -> Losses | None:
+    """Add the statistics of the restores. Return None if unfinished ones have left no write to look for."""
     ledger = facts.ledger
     counts = []
+    looked_for = losses.looked_for
     for account in facts.derived(_accounts):
-        if account.restore is None:
+        missing = account.rolled_back & ledger.acknowledged()
+        if account.evidence.injection.restore is None:
+            looked_for -= ledger.operations(missing)
             continue
-        lacking = np.logical_or.reduce(list(account.lacking.values()))
-        later = account.rolled_back & ledger.acknowledged() & ~lacking
+        lacking = np.logical_or.reduce(list(account.lacking.values())) if account.restore else missing
+        later = missing & ~lacking
         last_ns = account.evidence.last_acknowledged_ns
         rpo = Rpo(
             operations=ledger.operations(later),
@@ -107,7 +110,7 @@ def count_losses(facts: RunFacts) -> tuple[RestoreLosses, ...]:
             seconds=(last_ns - int(ledger.return_ns[later].min(initial=last_ns))) / 1e9,
         )
         counts.append(RestoreLosses(missing=ledger.operations(lacking), rpo=rpo))
-    return tuple(counts)
+    return replace(losses, looked_for=looked_for, restores=tuple(counts)) if looked_for else None
 
 
 def find_violations(facts: RunFacts) -> Iterator[Finding]:

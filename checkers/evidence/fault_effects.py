@@ -45,9 +45,25 @@ def destructions(injections: Sequence[Injection], *, kills: bool = False) -> tup
         for injection in injections
         for node in injection.targets
     )
-    return tuple(
-        sorted(filter(None, candidates), key=lambda destruction: (destruction.until_ns, destruction.node))
-    )
+    found = (*filter(None, candidates), *_late_erasures(injections))
+    return tuple(sorted(found, key=lambda destruction: (destruction.until_ns, destruction.node)))
+
+
+def _late_erasures(injections: Iterable[Injection]) -> Iterator[Destruction]:
+    """Yield a second loss for each removed node that kept running. The heal erases what it has stored since."""
+    for injection in injections:
+        kept_running = injection.has_effect(Effect.REMOVED) and not injection.has_effect(Effect.KILLED)
+        if kept_running and injection.healing_ns is not None:
+            for node in injection.targets:
+                yield Destruction(
+                    node=node,
+                    from_ns=injection.healing_ns,
+                    until_ns=_first_known(injection.until_ns),
+                    disk=True,
+                    injection=injection.id,
+                    damage=False,
+                    power=False,
+                )
 
 
 def _destruction(

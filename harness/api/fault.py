@@ -7,7 +7,7 @@ The author of a fault imports everything from this module.
 """
 
 from abc import abstractmethod
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from functools import cached_property
@@ -133,6 +133,14 @@ class World(Protocol):
     @property
     def pins(self) -> list[Pin]:
         """The active pins. A fault that adds a pin removes it when the fault is healed."""
+
+    @property
+    def removed(self) -> dict[str, Callable[[], Awaitable[None]]]:
+        """The nodes that may have been removed, each with a function that adds it again and deletes its entry.
+
+        `release` calls the function before it starts such a node. If that raises NodeError or OperationFailed,
+        the node stays down, and Acked's operator tries again while no fault keeps another node down.
+        """
 
     @property
     def written_keys(self) -> Sequence[str]:

@@ -39,10 +39,23 @@ class RestoreLosses(Struct, frozen=True, kw_only=True):
     """The acknowledged writes that a restore from a backup did not bring back. No mode accounts for them."""
 
     missing: int = 0
-    """The writes that the restored data had to contain. Each is a violation."""
+    """The writes that the restored data had to contain, or all of them if the backup was unusable."""
     rpo: Rpo = Rpo()
     """The writes that followed the backup and the archived log. `seconds` is the time from the first of them to
     the last acknowledgement before the restore."""
+
+
+def longest_rpo(restores: Sequence[RestoreLosses]) -> Rpo:
+    """Return the RPO with the longest span. There must be at least one restore."""
+    return max((restore.rpo for restore in restores), key=lambda rpo: (rpo.seconds, rpo.operations))
+
+
+def with_restores(losses: str, restores: Sequence[RestoreLosses]) -> str:
+    """Put a clause about the restores, if there were any, before a clause about the other lost writes."""
+    if not restores:
+        return losses
+    is_complete = not any(restore.rpo.operations or restore.missing for restore in restores)
+    return f"{describe_restores(restores)}; {'' if is_complete else 'apart from that, '}{losses}"
 
 
 def describe_restores(restores: Sequence[RestoreLosses]) -> str:
@@ -50,7 +63,7 @@ def describe_restores(restores: Sequence[RestoreLosses]) -> str:
     subject = "the restore" if len(restores) == 1 else plural(len(restores), "restore")
     if missing := sum(restore.missing for restore in restores):
         return f"{subject} lacked {plural(missing, 'acknowledged write')} that had to be restored"
-    rpo = max((restore.rpo for restore in restores), key=lambda rpo: (rpo.seconds, rpo.operations))
+    rpo = longest_rpo(restores)
     if not rpo.operations:
         return f"{subject} brought back every acknowledged write"
     bound = "" if len(restores) == 1 else "up to "

@@ -16,7 +16,7 @@ from harness.api.checker import CheckResult, ExplanationLine, LossSite, Uncertai
 from harness.api.configuration import Copy, FaultPattern, Measurement
 from harness.api.contract import SCENARIO_GUARANTEE, Guarantee, StorageRules
 from harness.api.injection import Injection
-from harness.api.losses import RestoreLosses, Rpo, describe_restores
+from harness.api.losses import RestoreLosses, Rpo, with_restores
 from harness.api.progress import NODE_READS
 from harness.api.run_state import RunState
 from harness.history.history import Int64
@@ -502,7 +502,4 @@ def _passed_headline(result: RunResult) -> str:
         lost += f", which is consistent with {result.mode}"
     elif result.lost:
         lost += f", and {result.mode} permits it"
-    if not result.restores:
-        return lost
-    is_complete = not any(restore.rpo.operations or restore.missing for restore in result.restores)
-    return f"{describe_restores(result.restores)}; {'' if is_complete else 'apart from that, '}{lost}"
+    return with_restores(lost, result.restores)

@@ -65,7 +65,7 @@ def verdict(result: BatchResult) -> str:
         sentence = f"with your configuration, {sentence}"
     if shares := _describe_shares(result):
         sentence += f"; {shares}"
-    return f"{upper_first(sentence)}. {_describe_losses(result)}".strip()
+    return f"{upper_first(sentence)}. {overview.after_restores(_describe_losses(result), result)}".strip()
 
 
 def _with_modes_in_parentheses(result: BatchResult) -> BatchResult:

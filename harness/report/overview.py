@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness.api.losses import describe_permission
+from harness.api.losses import describe_permission, with_restores
 from harness.record.batch_result import (
     BatchResult,
     Omission,
@@ -25,7 +25,7 @@ from harness.record.result import RootCause
 from harness.record.summary import Confidence, RunSummary
 from harness.report import next_steps
 from harness.report.document import plain
-from harness.text import brief, by_reason, first_few, listed, lost_of, plural, share_of
+from harness.text import brief, by_reason, first_few, listed, lost_of, plural, share_of, upper_first
 from harness.verdict import Verdict
 
 LONG_WAIT_S = 8.0
@@ -45,7 +45,8 @@ def describe_totals(result: BatchResult) -> str:
     if qualified := describe_violation_without_loss(result):
         sentences.append(qualified)
     elif totals.looked_for:
-        sentences.append(f"{lost_of(totals.lost, totals.looked_for)}{over}{loss_statuses(result)}.")
+        lost = f"{lost_of(totals.lost, totals.looked_for)}{over}{loss_statuses(result)}."
+        sentences.append(after_restores(lost, result))
     if totals.deletes:
         sentences.append(f"The writes include {plural(totals.deletes, 'delete')}.")
     if totals.lost_in_final_cut:
@@ -53,12 +54,21 @@ def describe_totals(result: BatchResult) -> str:
     return " ".join(sentences)
 
 
+def after_restores(sentence: str, result: BatchResult) -> str:
+    """Begin a sentence about the lost writes with the result of the restores, which the totals do not include."""
+    restores = [restore for run in result.runs for restore in run.restores]
+    if not (restores and sentence):
+        return sentence
+    return upper_first(with_restores(sentence[0].lower() + sentence[1:], restores))
+
+
 def describe_violation_without_loss(result: BatchResult) -> str:
     """Return a sentence for a batch in which no write counts as lost although a node had wrong data, or "".
 
     A write counts as lost only if the final state lacks it, and that state is read from the primary.
     """
-    if result.totals.lost or not result.totals.looked_for:
+    is_restore_incomplete = any(restore.missing for run in result.runs for restore in run.restores)
+    if result.totals.lost or is_restore_incomplete or not result.totals.looked_for:
         return ""
     runs = examples([case for case in result.test_cases if case.state is TestCaseState.FAILING])
     violations = (cause for run in runs for cause in run.causes if cause.verdict is Verdict.FAILED)

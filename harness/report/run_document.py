@@ -14,6 +14,7 @@ from harness import features
 from harness.analysis import confidence, problems
 from harness.api import runbook
 from harness.api.contract import TEXTS, Contract
+from harness.api.losses import RestoreLosses, Rpo, longest_rpo
 from harness.api.machine import describe_unexpected_exits
 from harness.record.result import EXPECTATIONS, RunResult
 from harness.record.run_directory import RunInfo
@@ -65,6 +66,10 @@ if TYPE_CHECKING:
 
 _ONLY_EXPECTATION = (
     "An expectation of the scenario was not met. No check found a violation of the mode's guarantee."
+)
+_RESTORE = (
+    "These guarantees do not cover a restore from a backup. The restored data must contain the backup and the "
+    "archived log, without a hole. The later writes make up the RPO of the restore."
 )
 _PRIVATE_FILES = (
     "The history and the logs are in this run's directory on the host that ran Acked. The reports of nightly runs "
@@ -236,7 +241,8 @@ def _statistics(result: RunResult) -> Iterator[Block]:
         Field("Lost", (summary_text.lost(result), aside(summary_text.loss_statuses(result)))),
         Field("Failovers", (str(result.failovers), detail(aside(rule))) if result.has_primary else ""),
         Field("Switchovers", str(result.switchovers) if result.switchovers else ""),
-        Field("Data lost (RPO)", _rpo(result)),
+        Field("Data lost (RPO)", _rpo(result.rpo)),
+        Field("RPO of the restore", _restore_rpo(result.restores)),
         Field("Recovery (RTO)", (seconds(result.rto), detail(aside(_describe_rto(result))))),
         Field("Latency (p50)", (milliseconds(result.timing.latency.p50), aside(p99))),
     ]
@@ -250,8 +256,15 @@ def _statistics(result: RunResult) -> Iterator[Block]:
     yield latency_text.of_run(result.timing.stretches)
 
 
-def _rpo(result: RunResult) -> Text:
-    rpo = result.rpo
+def _restore_rpo(restores: Sequence[RestoreLosses]) -> Text:
+    if not restores:
+        return ""
+    if missing := sum(restore.missing for restore in restores):
+        return "exceeded", aside(f"{plural(missing, 'required write')} missing")
+    return _rpo(longest_rpo(restores))
+
+
+def _rpo(rpo: Rpo | None) -> Text:
     if not (rpo and rpo.operations):
         return summary_text.rpo(rpo)
     size = aside(f"{plural(rpo.operations, 'operation')}, {rpo.bytes:,} bytes")
@@ -316,7 +329,7 @@ def _setup(page: RunPage) -> Iterator[Block]:
     result = page.result
     scenario = page.scenario
     if page.contract and scenario and page.knows_mode:
-        blocks = list(_guarantee(page.contract, scenario))
+        blocks = list(_guarantee(page.contract, scenario, has_restore=bool(result.restores)))
         yield Section("What was guaranteed", blocks, level=Level.PAGE, name="guarantee")
     if result.state.startup.settings:
         unused = scenario.config.unused if scenario and scenario.config else ()
@@ -336,7 +349,7 @@ def _setup(page: RunPage) -> Iterator[Block]:
     yield Section("Environment", list(_environment(page)), level=Level.DETAIL)
 
 
-def _guarantee(contract: Contract, scenario: Scenario) -> Iterator[Block]:
+def _guarantee(contract: Contract, scenario: Scenario, *, has_restore: bool) -> Iterator[Block]:
     sentences = [f"The mode guarantees that an acknowledged write is {contract.guarantee}."]
     if contract.copies.degrades:
         sentences.append(
@@ -356,6 +369,8 @@ def _guarantee(contract: Contract, scenario: Scenario) -> Iterator[Block]:
     else:
         yield Paragraph("An acknowledged write may be lost only in these cases:", style="soft")
         yield Items([TEXTS[permit] for permit in contract.permits])
+    if has_restore:
+        yield Paragraph(_RESTORE)
     # With only client access to the servers, Acked cannot observe elections.
     if contract.has_primary and not plugin_facts.is_endpoints(scenario.backend):
         rules = (

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from harness.analysis import confidence
 from harness.api import events
 from harness.api.contract import StorageRules
-from harness.api.losses import Lag, Rpo, describe_permission
+from harness.api.losses import Lag, Rpo, describe_permission, longest_rpo
 from harness.record.result import Latency, Outage, RunResult
 from harness.record.summary import FirstAttempt, RunSummary
 from harness.report.document import Level, Span
@@ -143,7 +143,13 @@ def losses(result: RunResult | RunSummary) -> str:
     text = f"{result.lost:,} lost"
     if result.looked_for < result.acknowledged:
         text += f" of {result.looked_for:,} that were checked"
-    return f"{text} ({loss_statuses(result)})" if result.lost else text
+    if result.lost:
+        text += f" ({loss_statuses(result)})"
+    if missing := sum(restore.missing for restore in result.restores):
+        text += f", {missing:,} missing after a restore"
+    elif result.restores:
+        text += f", restore RPO {seconds(longest_rpo(result.restores).seconds)}"
+    return text
 
 
 def loss_statuses(result: RunResult | RunSummary) -> str:

@@ -65,7 +65,7 @@ def matrix(
 def _statistics(run: RunSummary, *, with_failovers: bool) -> Row:
     """Return the columns with the statistics of a run."""
     all_permitted = run.lost and run.lost == run.permitted and run.looked_for == run.acknowledged
-    losses = run.brief_loss if all_permitted else summary_text.losses(run)
+    losses = run.brief_loss if all_permitted and not run.restores else summary_text.losses(run)
     rpo = seconds(run.rpo.seconds) if run.lost and run.rpo else summary_text.rpo(run.rpo)
     return {
         "acknowledged": f"{run.acknowledged:,}",

@@ -250,8 +250,10 @@ def _worst_loss(runs: Sequence[JournalEntry], test_cases: Mapping[str, TestCaseR
 def _rto(runs: Sequence[JournalEntry]) -> MeasuredValue | None:
     """Return the longest outage of `primary-destroyed`, or else of the runs with a failover, or else of any run.
 
-    In many other scenarios, writes stop for as long as Acked chooses to keep the fault.
+    In many other scenarios, writes stop for as long as Acked chooses to keep the fault. The outage of a restore
+    depends on the backup, and not on the mode.
     """
+    runs = [run for run in runs if not run.summary.restores]
     checked = [run for run in runs if run.summary.verdict in (Verdict.PASSED, Verdict.FAILED)]
     destroyed = [run for run in checked if run.test_case.row == PRIMARY_DESTROYED]
     candidates = destroyed or [run for run in checked if run.summary.failovers] or checked

@@ -5,6 +5,7 @@ guarantees. Acked finds an adapter by its entry point (group `acked.systems`) or
 """
 
 import asyncio
+import contextlib
 import enum
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -530,6 +531,20 @@ async def find_unready(system: System) -> list[str]:
 
     problems = await together(describe_problem(node) for node in system.machines)
     return list(dict.fromkeys(problem for problem in problems if problem))
+
+
+async def find_primary(system: System) -> str:
+    """Ask all nodes, and return the primary with the highest epoch. Raises NodeError if none answers as one."""
+    statuses = {}
+
+    async def sample(node: str) -> None:
+        with contextlib.suppress(NodeError):
+            statuses[node] = await status_of(system, node)
+
+    await together(map(sample, system.machines))
+    if primary := primary_of(statuses):
+        return primary
+    raise NodeError("no node reports that it is the primary")
 
 
 def shortest_timeout_s(system: System) -> float:

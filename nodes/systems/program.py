@@ -5,7 +5,8 @@ everything else, such as reads, writes and status, Acked sends requests to a cli
 Each request lists the servers, so the program needs no state and can be restarted.
 
 Commands can contain placeholders such as `{address}`. `{{` is a literal brace, and `${NAME}` is left unchanged.
-`{primary}` is the address of the node that Acked last promoted.
+`{primary}` is the address of the node that Acked last promoted, or that was the primary at the last change of
+members. `program_operations.py` describes the commands for backups and for changes of members.
 
 The fault `pin-clients` keeps some clients on one node, which is then *pinned*. The adapter must not reconfigure a
 pinned node, so a pinned former primary restarts as a primary unless its disk was erased.
@@ -19,10 +20,16 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from harness import api
 from harness.api.servers import output_of, password_variable, until
+from nodes.systems.program_operations import (
+    ProgramWithEpochs,
+    SystemWithCommands,
+    WithBackups,
+    WithMembership,
+)
 
 _REJOIN_S = 20.0
 _LONGEST_REPAIR = 1000
@@ -30,6 +37,13 @@ _PLACEHOLDER = re.compile(r"\{\{|(?<!\$)\{([\w.-]+)\}")
 _SETTING = re.compile(r"\{(settings\.[\w.-]+)\}")
 _Seconds = Annotated[float, Meta(ge=0, le=1e9)]
 _Value = str | bool | int | float
+_VERSION = "settings.version"
+
+_COMMAND_PAIRS = {
+    WithBackups: ("take_backup", "restore_backup"),
+    WithMembership: ("remove_member", "add_member"),
+}
+"""For each class that adds an optional interface, the two commands that it needs."""
 
 
 class _Options(api.Options, frozen=True, kw_only=True):
@@ -57,6 +71,28 @@ class _Options(api.Options, frozen=True, kw_only=True):
             description="a command that runs before each restart, prints what it repaired, and exits with 0"
         ),
     ] = ()
+    take_backup: Annotated[
+        Sequence[str | int], Meta(description="a command that backs up a running node to the path `{backup}`")
+    ] = ()
+    restore_backup: Annotated[
+        Sequence[str | int],
+        Meta(
+            description="a command that creates `{directory}` from `{backup}`, and runs on every erased node"
+        ),
+    ] = ()
+    remove_member: Annotated[
+        Sequence[str | int],
+        Meta(description="a command that runs on the primary, and removes `{target.node}` if it is a member"),
+    ] = ()
+    add_member: Annotated[
+        Sequence[str | int],
+        Meta(
+            description="a command that runs on the primary, and adds `{target.node}` unless it is a member"
+        ),
+    ] = ()
+    upgrade_to: Annotated[
+        str, Meta(description="the value of your setting `version` for the nodes that Acked has upgraded")
+    ] = ""
     member: Annotated[str, Meta(description="the template for each node in `{members}`")] = "{host}"
     name: Annotated[str, Meta(min_length=1, description="the system's name in reports")] = "program"
     disk_mb: Annotated[int, Meta(ge=32, le=8192, description="the size of a node's disk")] = (
@@ -144,20 +180,21 @@ class _PeerGuarantees(api.Options, frozen=True):
     tolerates_erasure: bool = True
 
 
-class ProgramSystem(api.System):
+class ProgramSystem(SystemWithCommands):
     """Your own server, driven by a client program in any language. Select it with `--system FILE.yaml`."""
 
     modes: Collection[api.Mode] = tuple(api.Mode)  # `__init__` replaces this with the modes in the file
     _optional_requests: Sequence[str] = ("rejoin", "promote", "compare", "version", "stop", "switch_over")
 
     def __new__(cls, config: api.SystemConfig) -> ProgramSystem:
-        """Return an adapter with the optional interfaces that the file's `requests` ask for."""
+        """Return an adapter with the optional interfaces that the file's requests and commands ask for."""
         options = _read_options(config.settings)
+        mixins: list[type] = [_WithUpgrade] if options.upgrade_to else []
+        with_commands = _mixins_for_commands(options)
         if "copies" in options.contract:
-            return super().__new__(_WithoutPrimary)
-        requests = options.requests
-        mixins = [mixin for request, mixin in _MIXINS.items() if request in requests]
-        return super().__new__(_combine(*mixins, cls))
+            return super().__new__(_combine(*mixins, _WithoutPrimary))
+        mixins += [mixin for request, mixin in _MIXINS.items() if request in options.requests]
+        return super().__new__(_combine(*mixins, cls, *with_commands))
 
     def __init__(self, config: api.SystemConfig) -> None:
         options = _read_options(config.settings)
@@ -177,14 +214,11 @@ class ProgramSystem(api.System):
         super().__init__(config)
         self.ports = api.PortOptions().chosen_ports(**options.ports)
         self.timeouts = tuple(api.Timeout(name, seconds) for name, seconds in options.timeouts.items())
-        self._start_argv = list(map(str, options.start))
-        self._repair_argv = list(map(str, options.repair))
-        known = tuple(self._values(config.nodes[0], "", ""))
-        _refuse_unknown("member", _placeholders(options.member), *known)
-        _refuse_unknown("start", _placeholders(" ".join(self._start_argv)), *known, "members", "primary")
-        _refuse_unknown("repair", _placeholders(" ".join(self._repair_argv)), *known, "members", "primary")
-        self._program = api.ClientProgram([self._client_argument(str(word)) for word in options.client])
+        self._upgraded: set[str] = set()
+        self._commands = self._read_commands()
+        self._program = ProgramWithEpochs([self._client_argument(str(word)) for word in options.client])
         self._password = ""
+        self._environment = {}
         self._formed = False
         self._last_error = ""
         self._primary = config.nodes[0]
@@ -228,39 +262,38 @@ class ProgramSystem(api.System):
     def require_password(self, password: str) -> Collection[str]:
         if self._options.protected_ports:
             self._password = password
+            self._environment = password_variable(password)
         return self._options.protected_ports
 
     async def setup(self, cluster: api.Cluster) -> None:
         """Start the client program, and copy the files named in the nodes' commands to each remote machine."""
         await self._program.start()
         for machine in cluster.machines.values():
-            own = self._placeholders_of(machine)
-            for word in (_fill(argument, own) for argument in self._start_argv + self._repair_argv):
+            for word in self._words_on(machine):
                 if (copy := self._path(word, machine)) != self._path(word):
                     await machine.put(Path(self._path(word)), copy)
                     await output_of(machine, "chmod", "u+x", copy)
 
     async def start(self, machine: api.Machine) -> None:
         """Start the server. Before a restart, the optional `rejoin` request can supply extra arguments."""
-        own = self._placeholders_of(machine)
-        blank = not await machine.exists(own["directory"])
+        directory = self._placeholders_of(machine)["directory"]
+        blank = not await machine.exists(directory)
         stale = self._is_pinned(machine.name) and machine.name in self._replaced and not blank
-        if stale:
-            own["primary"] = machine.address
-        else:
+        if not stale:
             self._replaced.discard(machine.name)
-        argv = [self._path(_fill(word, own), machine) for word in self._start_argv]
+        primary = machine if stale else self.machines[self._primary]
+        argv = self._command("start", machine, primary=primary.address)
         if self._formed and not stale and "rejoin" in self._options.requests:
             more = await self._ask_until_success(
                 "rejoin", machine.name, list[str] | None, _REJOIN_S, blank=blank
             )
             argv += more or ()
         if blank:
-            await output_of(machine, "mkdir", "-m", "700", own["directory"])
+            await output_of(machine, "mkdir", "-m", "700", directory)
             await machine.flush(machine.directory)
-        elif self._formed and self._repair_argv:
-            await self._repair(machine, own)
-        await machine.start("server", argv, env=password_variable(self._password))
+        elif self._formed and self._options.repair:
+            await self._repair(machine, primary)
+        await machine.start("server", argv, env=self._environment)
 
     async def form(self) -> None:
         await self._ask_until_success("form", self.config.nodes[0], Any, None)
@@ -270,7 +303,7 @@ class ProgramSystem(api.System):
         if self._last_error and not self._formed:  # Acked shows this error if the cluster does not start
             raise api.NodeError(f"`form` still fails: {self._last_error}")
         status: api.NodeStatus = await self._ask("status", node, _Status)
-        return status
+        return replace(status, epoch=self._program.convert_epoch(status.epoch))
 
     def client(self, node: str) -> api.Client:
         return self._program.client(partial(self._server, node))
@@ -287,6 +320,42 @@ class ProgramSystem(api.System):
     async def version(self, node: str) -> Any:
         return await self._ask("version", node, str) if "version" in self._options.requests else ""
 
+    def _read_commands(self) -> dict[str, list[str]]:
+        """Return the commands that run on the nodes, by field. Raises SettingError for an unknown placeholder."""
+        of_node = self._values(self.config.nodes[0], "", "")
+        _refuse_unknown("member", _placeholders(self._options.member), *of_node)
+        further: dict[str, Sequence[str]] = {
+            "start": (),
+            "repair": (),
+            **dict.fromkeys(_COMMAND_PAIRS[WithBackups], ("backup",)),
+            **dict.fromkeys(_COMMAND_PAIRS[WithMembership], tuple(_as_target(of_node))),
+        }
+        commands = {field: list(map(str, getattr(self._options, field))) for field in further}
+        for field, argv in commands.items():
+            used = list(_placeholders(" ".join(argv)))
+            _refuse_unknown(field, used, *of_node, "members", "primary", *further[field])
+            if argv and further[field] and set(used).isdisjoint(further[field]):
+                raise api.SettingError(
+                    field, f"{field} must contain a placeholder such as {{{further[field][0]}}}"
+                )
+        return commands
+
+    def _command(self, field: str, machine: api.Machine, **more: str) -> list[str]:
+        values = self._placeholders_of(machine) | more
+        return [self._path(_fill(word, values), machine) for word in self._commands[field]]
+
+    def _target(self, node: str) -> dict[str, str]:
+        machine = self.machines[node]
+        return _as_target(self._values(node, machine.address, machine.directory))
+
+    def _words_on(self, machine: api.Machine) -> set[str]:
+        """Return the arguments that a machine's commands have before and after an upgrade, if they are known."""
+        own = self._placeholders_of(machine)
+        versions = [own, own | {_VERSION: self._options.upgrade_to}] if self._options.upgrade_to else [own]
+        words = (word for argv in self._commands.values() for word in argv)
+        known = [word for word in words if own.keys() >= set(_placeholders(word))]
+        return {_fill(word, values) for word in known for values in versions}
+
     def _client_argument(self, word: str) -> str:
         """Fill in the settings. Other braces are left unchanged, because the argument may be a script."""
         _refuse_unknown("client", _SETTING.findall(word), *self._settings)
@@ -295,9 +364,8 @@ class ProgramSystem(api.System):
     def _is_pinned(self, node: str) -> bool:
         return isinstance(self, api.ManualFailover) and node in self.pinned
 
-    async def _repair(self, machine: api.Machine, placeholders: Mapping[str, str]) -> None:
-        argv = [self._path(_fill(word, placeholders), machine) for word in self._repair_argv]
-        output = await output_of(machine, *argv)
+    async def _repair(self, machine: api.Machine, primary: api.Machine) -> None:
+        output = await output_of(machine, *self._command("repair", machine, primary=primary.address))
         if what := " ".join(output.decode(errors="replace").split()):
             self.report_repair(machine.name, what[:_LONGEST_REPAIR])
 
@@ -345,6 +413,7 @@ class ProgramSystem(api.System):
         return values[machine.name] | {"members": members, "primary": self.machines[self._primary].address}
 
     def _values(self, node: str, address: str, directory: str) -> dict[str, str]:
+        upgraded = {_VERSION: self._options.upgrade_to} if node in self._upgraded else {}
         return {
             "node": node,
             "number": str(self.config.nodes.index(node) + 1),
@@ -354,6 +423,7 @@ class ProgramSystem(api.System):
             "mode": self.config.mode,
             **{f"ports.{name}": str(port) for name, port in self.ports.items()},
             **self._settings,
+            **upgraded,
         }
 
     def _path(self, word: str, machine: api.Machine | None = None) -> str:
@@ -413,6 +483,30 @@ class _WithSwitchover(ProgramSystem, api.Switchover):
         self._primary = node
 
 
+class _WithUpgrade(ProgramSystem, api.Maintenance):
+    def __init__(self, config: api.SystemConfig) -> None:
+        super().__init__(config)
+        if _VERSION not in _placeholders(" ".join(self._commands["start"])):
+            raise api.SettingError(
+                "upgrade_to", f"upgrade_to needs the placeholder {{{_VERSION}}} in `start`"
+            )
+        if "version" not in self._options.requests:
+            raise api.SettingError(
+                "upgrade_to", "upgrade_to needs `version` in `requests`, to confirm an upgrade"
+            )
+        if self._options.upgrade_to == self._settings[_VERSION]:
+            raise api.SettingError(
+                "upgrade_to", f"the nodes already start with version {self._options.upgrade_to}"
+            )
+
+    def upgrades(self) -> bool:
+        return True
+
+    async def upgrade(self, node: str) -> str:
+        self._upgraded.add(node)
+        return self._options.upgrade_to
+
+
 _MIXINS = {"promote": _WithPromote, "compare": _WithCompare, "switch_over": _WithSwitchover}
 """The class that adds an optional interface, for each request that needs one."""
 
@@ -440,6 +534,25 @@ def _read_options(given: Mapping[str, Any]) -> _Options:
             raise api.SettingError(name, f"unknown option {name!r}", (*declared, *_Options.__struct_fields__))
     chosen = {name: given.get(name, default) for name, default in declared.items()}
     return _Options.read(fields | {"settings": chosen})
+
+
+def _mixins_for_commands(options: _Options) -> list[type]:
+    """Return the classes whose commands the file has. Raises SettingError if it has only one of a pair."""
+    mixins: list[type] = []
+    for mixin, fields in _COMMAND_PAIRS.items():
+        given = [field for field in fields if getattr(options, field)]
+        if not given:
+            continue
+        if "copies" in options.contract:
+            raise api.SettingError(given[0], f"{given[0]} needs a system with a primary")
+        if missing := [field for field in fields if field not in given]:
+            raise api.SettingError(given[0], f"{given[0]} needs the command {missing[0]} as well")
+        mixins.append(mixin)
+    return mixins
+
+
+def _as_target(values: Mapping[str, str]) -> dict[str, str]:
+    return {f"target.{name}": values[name] for name in ("node", "number", "address", "host")}
 
 
 def _traits(options: _Options) -> api.Traits:

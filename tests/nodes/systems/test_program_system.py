@@ -131,7 +131,7 @@ def test_a_replaced_primary_restarts_in_its_old_role_only_while_it_is_pinned(
 ) -> None:
     settings = {"start": ["server", "{primary}"], "requests": ["promote"]}
     _, system, _ = scenario_file.build({**SCENARIO, "settings": settings}, "", base=file.parent)
-    monkeypatch.setattr(ClientProgram, "request", AsyncMock())
+    monkeypatch.setattr(ClientProgram, "request", AsyncMock(return_value=Reply()))
     system.machines = {node: AsyncMock(address=node) for node in system.config.nodes}
     (old := system.machines["n1"]).name, system.pinned = "n1", pinned
     asyncio.run(system.promote("n2"))
@@ -145,7 +145,7 @@ def test_the_repair_command_runs_before_a_restart_and_its_output_is_reported(
 ) -> None:
     settings = {"start": ["server"], "client": ["client"], "repair": ["fix", "{node}"], "requests": []}
     _, system, _ = scenario_file.build({**SCENARIO, "settings": settings}, "", base=file.parent)
-    monkeypatch.setattr(ClientProgram, "request", AsyncMock())
+    monkeypatch.setattr(ClientProgram, "request", AsyncMock(return_value=Reply()))
     machines = {node: AsyncMock(address=node) for node in system.config.nodes}
     for node, machine in machines.items():
         machine.name = node

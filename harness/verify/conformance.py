@@ -21,9 +21,11 @@ from typing import Literal, NamedTuple
 
 from harness import api, plugins
 from harness.api import Cluster, OperationFailed, Reply, System, together, wait_for_roles
-from harness.api.capabilities import Killable, Switch
+from harness.api.backups import Backups
+from harness.api.capabilities import Killable, Switch, WipeableDisk
 from harness.api.fault import Fault
-from harness.api.interfaces import Diagnostics, LogComparison, ManualFailover, Switchover
+from harness.api.fault_scenario import without_spare_member
+from harness.api.interfaces import Diagnostics, LogComparison, ManualFailover, Membership, Switchover
 from harness.api.machine import UnexpectedExit
 from harness.api.system import primary_of, set_up, status_of
 from harness.errors import PluginError
@@ -31,6 +33,7 @@ from harness.run.interrupts import unless
 from harness.run.monitors.hangs import HANG_ADVICE
 from harness.run.monitors.status import ask, describe_status_errors
 from harness.run.postmortem import disconnect
+from harness.run.start.capabilities import is_supported
 from harness.run.steps.fault_coordinator import FaultCoordinator
 from harness.scenario import plugin_facts
 from harness.scenario.scenario import Scenario
@@ -129,6 +132,8 @@ def _place(error: Exception, system: System) -> str:
 
 
 async def _start(subject: SystemUnderTest) -> str:
+    if isinstance(subject.system, Backups):
+        subject.system.backups_planned = True
     await set_up(subject.system, subject.cluster)
     try:
         async with asyncio.timeout(subject.scenario.ready_s):
@@ -413,24 +418,66 @@ async def _switch_over(subject: SystemUnderTest) -> str:
     return (await _inject_and_heal(subject, "switchover", successor)).what
 
 
+async def _replace_member(subject: SystemUnderTest) -> str:
+    if not isinstance(subject.system, Membership):
+        return "without `remove_member`, `acked verify` does not test changes of members"
+    if reason := without_spare_member(subject.contract):
+        return f"no member can be removed, because {reason}"
+    if not is_supported(WipeableDisk, subject.cluster, subject.system):
+        return "no member can be replaced, because the disks of these machines cannot be erased"
+    await subject.settle()
+    node = subject.nodes_except(subject.primary)[0]
+    # Signal 0 only tells the backend to expect an exit, with which a server may react to its removal.
+    await subject.cluster.machines[node].terminate(by=0)
+    evidence = await _inject_and_heal(subject, "remove-member", node)
+    return f"{evidence.what}. It was added again, and the newest write can be read"
+
+
+async def _restore(subject: SystemUnderTest) -> str:
+    """Check that a restored cluster has a write from before the backup, and is in a later epoch."""
+    if not isinstance(subject.system, Backups):
+        return "without `take_backup`, `acked verify` does not test restores"
+    if not is_supported(WipeableDisk, subject.cluster, subject.system):
+        return "nothing can be restored, because the disks of these machines cannot be erased"
+    await subject.settle()
+    element = subject.written
+    backup = await _inject_and_heal(subject, "backup", subject.primary)
+    old_epoch = (await status_of(subject.system, subject.primary)).epoch
+    await _inject_and_heal(subject, "restore", *subject.cluster.machines)
+    is_queue = subject.set_workload and subject.set_workload.drains
+    if not is_queue and element not in (await subject.eventually(lambda: subject.call("get", KEY))).value:
+        raise AdapterError(f"the restored data lacks {element}, which all nodes had before the backup")
+    new_epoch = (await status_of(subject.system, subject.primary)).epoch
+    if old_epoch and new_epoch <= old_epoch:
+        raise AdapterError(
+            f"the epoch must increase, but it was {old_epoch} before the restore and is {new_epoch}"
+        )
+    return f"{backup.what}. The restored cluster accepts writes"
+
+
 def _replica(subject: SystemUnderTest) -> str | None:
     """Return a replica, preferably one that every write needs, or None if there is no replica."""
     return max(subject.nodes_except(subject.primary), key=subject.is_needed, default=None)
 
 
-async def _inject_and_heal(subject: SystemUnderTest, name: str, node: str) -> api.Evidence:
+async def _inject_and_heal(subject: SystemUnderTest, name: str, *nodes: str) -> api.Evidence:
     """Inject a fault as a run does, heal it, and wait until the cluster works again."""
     fault = plugins.make(Fault, name, {})
     coordinator = FaultCoordinator(cluster=subject.cluster, system=subject.system)
     try:
-        evidence, *_ = await fault.inject(coordinator, (node,))
+        evidence = await fault.inject(coordinator, nodes)
     finally:
-        await fault.heal(coordinator, (node,))
+        healed = await fault.heal(coordinator, nodes)
+    if coordinator.removed:
+        raise AdapterError(healed[0].what)
+    for observation in evidence:
+        if observation.restore and observation.restore.rejection:
+            raise AdapterError(observation.what)
     await subject.settle()
     # `shown` means that an observation has confirmed that the fault took effect.
-    if not evidence.shown:
-        raise AdapterError(evidence.what)
-    return evidence
+    if not evidence[0].shown:
+        raise AdapterError(evidence[0].what)
+    return evidence[0]
 
 
 async def _timeouts(subject: SystemUnderTest) -> str:
@@ -528,7 +575,7 @@ async def _version(subject: SystemUnderTest) -> str:
     return version
 
 
-_NEED_PRIMARY = (_lag, _compare, _fail_over, _switch_over, _timeouts, _order)
+_NEED_PRIMARY = (_lag, _compare, _fail_over, _switch_over, _timeouts, _order, _replace_member)
 
 _CHECKS = (  # Each entry has a name, a function, and whether the later checks depend on this one.
     ("start", _start, True),
@@ -549,5 +596,7 @@ _CHECKS = (  # Each entry has a name, a function, and whether the later checks d
     ("switchover", _switch_over, False),
     ("timeouts", _timeouts, False),
     ("order", _order, False),
+    ("membership", _replace_member, True),
+    ("restore", _restore, True),
     ("timeout", _write_timeout, False),  # last, because some servers refuse to fail over after a long pause
 )

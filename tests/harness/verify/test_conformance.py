@@ -30,6 +30,8 @@ ADAPTERS = Path(__file__).parents[2] / "support/fakes/wrong_adapters.py"
         ("NeverBehind", "order", "but they are 1 and 0"),
         ("NeverHandsOver", "switchover", "no node has taken over"),
         ("HangsAfterStop", "stop", "s; no status from n"),
+        ("NeverAdds", "membership", "there is no such command"),
+        ("StaleBackups", "restore", "the restored data lacks"),
         ("Raises", "version", f"KeyError: 'n1' (in `version`, {ADAPTERS}:"),
         ("NeverReturns", "cancel", f"`status` has ignored its cancellation, and waits at {ADAPTERS}:"),
         ("SpoiltConnection", "cancel", "after calls were cancelled (no status from n3"),

@@ -5,7 +5,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from harness.api import Contract, NodeStatus, Reply, SystemConfig, Timeout, Traits, Visibility
+from harness.api import (
+    Contract,
+    NodeError,
+    NodeStatus,
+    Reply,
+    SystemConfig,
+    Timeout,
+    Traits,
+    Visibility,
+    wait_for_roles,
+)
 from harness.api.clients import RoutedClient
 from nodes.systems.reference import ReferenceSystem
 
@@ -148,3 +158,20 @@ class HangsAfterStop(ReferenceSystem):
         self._starts += 1
         if self._starts == len(self.machines) + 2:
             await machine.pause()
+
+
+class NeverAdds(ReferenceSystem):
+    async def add_member(self, node: str) -> str:
+        raise NodeError("there is no such command")
+
+
+class StaleBackups(ReferenceSystem):
+    """Every backup is a copy of one that was taken before the first write."""
+
+    async def form(self) -> None:
+        await super().form()
+        await wait_for_roles(self)
+        self._first_backup = await super().take_backup("n1")
+
+    async def take_backup(self, node: str) -> bytes:
+        return self._first_backup

@@ -9,7 +9,7 @@ from weakref import WeakKeyDictionary
 
 from faults.base import LastingFault
 from faults.membership import RemoveMember
-from harness.api.fault import Effect, Evidence, Fault, World, idle
+from harness.api.fault import Evidence, Fault, World, idle
 
 _removals: WeakKeyDictionary[World, dict[tuple[str, ...], RemoveMember]] = WeakKeyDictionary()
 """For each run, the removals that no step has healed yet, by their targets."""
@@ -18,8 +18,6 @@ _removals: WeakKeyDictionary[World, dict[tuple[str, ...], RemoveMember]] = WeakK
 class _Remove(RemoveMember):
     def __init__(self, options: Mapping[str, object]) -> None:
         super().__init__({**options, "keep_running": True})
-        # The record of this step lasts until the run ends, although the node may be a member again much earlier.
-        self.effects = (Effect.DISK_LOST,)
 
     async def inject(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
         removals = _removals.setdefault(world, {})
@@ -30,7 +28,7 @@ class _Remove(RemoveMember):
 
 class _Add(LastingFault):
     needs = RemoveMember.needs
-    effects = (Effect.DISK_LOST,)
+    effects = ()  # the record of the removal already counts the node as destroyed
     inject_s = RemoveMember.inject_s
     _at_heal = "add_member is not undone"
 

@@ -159,6 +159,10 @@ class Switchover(LastingFault):
         return (evidence,) if successor == name else (evidence, idle(f"{name} was not chosen", name))
 
 
+_BACKUP_METHODS = ("back_up", "restore_backup")
+"""The methods for which Acked prepares as it does for the faults `backup` and `restore`."""
+
+
 class _OperateOptions(Options, frozen=True):
     method: Annotated[str, Meta(description="the name of the method")]
     args: Annotated[Mapping[str, Any], Meta(description="the keyword arguments of the method")] = {}
@@ -216,6 +220,8 @@ class Operate(LastingFault):
         except TypeError as error:
             raise SettingError("args", f"{self._method}: {error}") from error
         self.effects = listed.get(self._method)
+        if isinstance(system, Backups) and self._method in _BACKUP_METHODS:
+            self.needs = (Backups,)
         if self._method in member_changes:
             change = member_changes[self._method]({})
             change.bind(system)

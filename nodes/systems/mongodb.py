@@ -31,7 +31,7 @@ from harness.api.servers import (
     server_timeout,
     until,
 )
-from harness.api.system import primary_of
+from harness.api.system import find_primary
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
 
 _NOT_WRITABLE_PRIMARY = 10107
@@ -329,11 +329,11 @@ class MongoDBSystem(SystemWithBuild, api.Switchover, api.Membership):
     async def remove_member(self, node: str) -> str:
         """Remove a member with `replSetReconfig`. A primary cannot remove itself, so it first steps down."""
         try:
-            primary = await self._primary()
+            primary = await find_primary(self)
             await self._require_voters(primary)
             if primary == node:
                 await self._ask(node, replSetStepDown=_FREEZE_S)
-                primary = await until(f"a successor of {node}", self._primary)
+                primary = await until(f"a successor of {node}", lambda: find_primary(self))
             configuration = await self._committed_configuration(primary)
         except api.NodeError as error:
             raise api.OperationFailed(str(error)) from error
@@ -342,7 +342,7 @@ class MongoDBSystem(SystemWithBuild, api.Switchover, api.Membership):
 
     async def add_member(self, node: str) -> str:
         """Add a member with a new id. MongoDB gives it a vote only after its initial sync."""
-        primary = await self._primary()
+        primary = await find_primary(self)
         configuration = await self._committed_configuration(primary)
         members = list(configuration["members"])
         if all(member["host"] != self._host(node) for member in members):
@@ -390,19 +390,6 @@ class MongoDBSystem(SystemWithBuild, api.Switchover, api.Membership):
         }
         await self._ask(self.config.nodes[0], replSetInitiate=configuration)
         return True
-
-    async def _primary(self) -> str:
-        """Return the primary with the highest term. Raises NodeError if there is none."""
-        statuses = {}
-
-        async def sample(node: str) -> None:
-            with contextlib.suppress(api.NodeError):
-                statuses[node] = await self.status(node)
-
-        await api.together(map(sample, self.machines))
-        if primary := primary_of(statuses):
-            return primary
-        raise api.NodeError("no member is the primary")
 
     async def _require_voters(self, primary: str) -> None:
         """Raise NodeError while a new member has no vote, because a removal could then shrink the majority."""

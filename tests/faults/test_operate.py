@@ -90,7 +90,10 @@ def test_a_method_that_is_not_listed_has_unknown_effects(tmp_path: Path) -> None
     "step,message",
     [
         ("operate: {method: gret}", "did you mean 'greet'"),
-        ("operate: {method: xyz}", "no method 'xyz'; allowed: greet, refuse, mute, spread\n"),
+        ("operate: {method: xyz}", "no method 'xyz'; allowed: greet, refuse, mute, spread, remove_member,"),
+        ("operate: {method: xyz}", "To replace a member, use the fault remove-member."),
+        ("operate: {method: restore_cluster}", "use the faults backup and restore."),
+        ("operate: {method: add_member, args: {x: 1}}", "unexpected keyword argument 'x'"),
         ("operate: {method: greet}", "missing a required argument: 'word'"),
         ("operate: {}", "method is missing"),
         ("./mine.py:Crush: {}", "has no 'Crush'"),
@@ -138,3 +141,43 @@ def test_a_system_without_methods_says_so_and_names_the_fault_that_replaces_a_no
     text = "{name: s, system: zookeeper, mode: quorum, steps: [{operate: {method: remove_member}}]}"
     with pytest.raises(UsageError, match=r"declares none for `operate`.*disk-loss"):
         scenario_file.parse(text, "s.yaml")
+
+
+def run_member_steps(directory: Path, *methods: str, nodes: int = 3) -> int:
+    steps: list[object] = [{"wait": {"acknowledged": 20}}]
+    for method in methods:
+        steps += [{"operate": {"method": method}, "target": "n3"}, {"wait": {"acknowledged": 20}}]
+    scenario = {"name": "s", "mode": "quorum", "backend": "sim", "nodes": nodes, "steps": steps}
+    (directory / "s.yaml").write_text(json.dumps(scenario))
+    return main(["run", str(directory / "s.yaml"), "--results", str(directory / "runs")])
+
+
+@pytest.mark.slow
+def test_a_member_can_be_removed_and_added_repeatedly(tmp_path: Path) -> None:
+    assert run_member_steps(tmp_path, *["remove_member", "add_member"] * 2) == 0
+    evidence = [injection["injected"][0]["what"] for injection in result(tmp_path)["injections"]]
+    assert [what.partition(":")[0] for what in evidence] == [
+        "n3 was removed",
+        "n3 was added as a new member",
+    ] * 2
+
+
+@pytest.mark.slow
+def test_a_member_that_no_step_adds_is_added_by_the_heal(tmp_path: Path) -> None:
+    assert run_member_steps(tmp_path, "remove_member") == 0
+    (removal,) = result(tmp_path)["injections"]
+    assert "n3 was added as a new member" in removal["healed"][0]["what"]
+
+
+@pytest.mark.slow
+def test_adding_a_member_that_was_not_removed_has_no_effect(tmp_path: Path) -> None:
+    assert run_member_steps(tmp_path, "add_member") == 2
+    (addition,) = result(tmp_path)["injections"]
+    assert addition["injected"][0]["what"] == "no earlier remove_member has removed n3"
+
+
+def test_a_removal_that_would_change_the_majority_is_refused(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    assert run_member_steps(tmp_path, "remove_member", nodes=4) == 64
+    assert "no member can be removed" in capfd.readouterr().err

@@ -12,7 +12,7 @@ from unittest.mock import AsyncMock, Mock
 import bson
 import pytest
 
-from harness.api import Mode, NodeError, OperationFailed, Role, SystemConfig
+from harness.api import Mode, NodeError, NodeStatus, OperationFailed, Role, SystemConfig
 from nodes.systems import mongodb
 from nodes.systems.mongodb import MongoDBClient, MongoDBSystem
 
@@ -325,3 +325,57 @@ def test_a_canceled_command_does_not_block_later_ones():
     asyncio.run(main())
     stuck.close.assert_awaited_once()
     fresh.close.assert_awaited_once()
+
+
+class ReplicaSet:
+    """Answers the commands that change the members. n1 is the primary until it steps down."""
+
+    def __init__(self):
+        self.system = make_system(nodes=("n1", "n2", "n3"))
+        self.system._ask = self.ask
+        self.system.status = self.status
+        self.primary = "n1"
+        hosts = map(self.system._host, self.system.machines)
+        self.configuration = {
+            "version": 1,
+            "members": [{"_id": n, "host": host} for n, host in enumerate(hosts)],
+        }
+        self.is_committed = True
+        self.without_vote = 0
+        self.changed_by = []
+
+    async def status(self, node):
+        return NodeStatus(role=Role.PRIMARY if node == self.primary else Role.REPLICA, epoch=1)
+
+    async def ask(self, node, **command):
+        if "replSetStepDown" in command:
+            self.primary = "n2"
+        elif "replSetReconfig" in command:
+            self.configuration = command["replSetReconfig"]
+            self.changed_by.append(node)
+        members = self.configuration["members"]
+        return {
+            "config": self.configuration,
+            "commitmentStatus": self.is_committed,
+            "members": members,
+            "votingMembersCount": len(members) - self.without_vote,
+        }
+
+
+def test_a_primary_steps_down_for_its_removal_and_repeated_changes_do_nothing():
+    replica_set = ReplicaSet()
+    for _ in range(2):
+        assert asyncio.run(replica_set.system.remove_member("n1")) == "the members are n2, n3"
+    for _ in range(2):
+        assert asyncio.run(replica_set.system.add_member("n1")) == "the members are n1, n2, n3"
+    assert replica_set.changed_by == ["n2", "n2"]
+    assert [member["_id"] for member in replica_set.configuration["members"]] == [1, 2, 3]
+
+
+@pytest.mark.parametrize(("name", "value"), [("without_vote", 1), ("is_committed", False)])
+def test_no_member_is_removed_until_the_last_change_is_complete(name, value):
+    replica_set = ReplicaSet()
+    setattr(replica_set, name, value)
+    with pytest.raises(OperationFailed):
+        asyncio.run(replica_set.system.remove_member("n3"))
+    assert not replica_set.changed_by

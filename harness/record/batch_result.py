@@ -24,7 +24,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from harness.api.configuration import Measurement, ServerSetting
-from harness.api.losses import Rpo
+from harness.api.losses import RestoreLosses, Rpo
 from harness.api.run_state import BackgroundTally
 from harness.record.formats import FORMAT
 from harness.record.not_tested import NotTested
@@ -121,6 +121,8 @@ class Totals(Struct, frozen=True, kw_only=True):
     """The writes that the first attempts of retried runs lost. The other fields count only the last attempts."""
     lost_in_final_cut: int = 0
     """Those of the `lost` writes that were still present before a final power cut."""
+    restores: tuple[RestoreLosses, ...] = ()
+    """What each restore from a backup did not bring back. `lost` does not include these writes."""
 
     @classmethod
     def of(cls, runs: Sequence[RunSummary]) -> Self:
@@ -129,11 +131,15 @@ class Totals(Struct, frozen=True, kw_only=True):
         lost_before_retry = sum(run.first_attempt.lost or 0 for run in runs if run.first_attempt)
         lost_in_final_cut = sum(max(0, (run.lost or 0) - (run.lost_in_steps or 0)) for run in runs)
         return cls(
-            runs=len(runs), lost_before_retry=lost_before_retry, lost_in_final_cut=lost_in_final_cut, **sums
+            runs=len(runs),
+            lost_before_retry=lost_before_retry,
+            lost_in_final_cut=lost_in_final_cut,
+            restores=tuple(restore for run in runs for restore in run.restores),
+            **sums,
         )
 
 
-SUMMED = set(Totals.__struct_fields__) & set(RunSummary.__struct_fields__)
+SUMMED = set(Totals.__struct_fields__) & set(RunSummary.__struct_fields__) - {"restores"}
 """The names of the fields of a run that `Totals` adds up."""
 
 

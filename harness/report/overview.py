@@ -56,7 +56,7 @@ def describe_totals(result: BatchResult) -> str:
 
 def after_restores(sentence: str, result: BatchResult) -> str:
     """Begin a sentence about the lost writes with the result of the restores, which the totals do not include."""
-    restores = [restore for run in result.runs for restore in run.restores]
+    restores = result.totals.restores
     if not (restores and sentence):
         return sentence
     return upper_first(with_restores(sentence[0].lower() + sentence[1:], restores))
@@ -67,7 +67,7 @@ def describe_violation_without_loss(result: BatchResult) -> str:
 
     A write counts as lost only if the final state lacks it, and that state is read from the primary.
     """
-    is_restore_incomplete = any(restore.missing for run in result.runs for restore in run.restores)
+    is_restore_incomplete = any(restore.missing for restore in result.totals.restores)
     if result.totals.lost or is_restore_incomplete or not result.totals.looked_for:
         return ""
     runs = examples([case for case in result.test_cases if case.state is TestCaseState.FAILING])

@@ -1,4 +1,4 @@
-"""A restore must contain its backup and its archived log, and neither hides nor takes the blame for other losses."""
+"""A restore must contain its backup and its archived log, and neither hides nor causes other losses."""
 
 import pytest
 from msgspec.structs import replace

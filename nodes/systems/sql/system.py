@@ -244,13 +244,12 @@ class BackedUpSystem[BackedUpT: BackedUpServer](OperatedSystem[BackedUpT], api.B
         """The backup that `back_up` has taken for each node."""
         self._backing_up = {node: asyncio.Lock() for node in config.nodes}
 
+    @abc.abstractmethod
     async def _recover(self, server: BackedUpT, name: str) -> api.Restore:
         """Make the backup `name` the data of a stopped server, replay the archived log, and stop the server.
 
         The server then starts as the primary. Raises the errors of `Backups.restore_cluster`.
         """
-        await server.restore(name)
-        return api.Restore(by="the server's own backup tool")
 
     async def take_backup(self, node: str) -> bytes:
         server = self._servers[node]
@@ -282,27 +281,16 @@ class BackedUpSystem[BackedUpT: BackedUpServer](OperatedSystem[BackedUpT], api.B
         backup = self._backup_of.get(node)
         if backup is None:
             raise api.OperationFailed("there is no backup: call back_up first")
-        is_primary = node == self._group.primary
-        restore = None
+        if node == self._group.primary:
+            return await self._restore_primary(node, backup)
 
-        async def replace_data() -> None:
-            nonlocal restore
+        async def restore() -> None:
             server = await self._upload_backup(node, backup)
-            if is_primary:
-                restore = await self._recover(server, _BACKUP)
-            else:
-                await server.restore(_BACKUP)
+            await server.restore(_BACKUP)
 
-        position = await self._group.replace_data(node, replace_data)
+        position = await self._group.replace_data(node, restore)
         what = f"{node}: restarted from its backup, and is at log position {position}"
-        if backup is not self.latest_backup:  # an older backup may lack writes that the checker would require
-            restore = None
-        evidence = [api.Evidence(what=what, shown=True, node=node, restore=restore)]
-        for other in self._servers:
-            if is_primary and other != node:
-                what = f"{other}: discarded its data, to be cloned from {node}"
-                evidence.append(api.Evidence(what=what, shown=True, node=other))
-        return tuple(evidence)
+        return (api.Evidence(what=what, shown=True, node=node),)
 
     async def reclone(self, node: str) -> str:
         """Replace the data of a replica by a fresh copy of the primary's data."""
@@ -313,6 +301,34 @@ class BackedUpSystem[BackedUpT: BackedUpServer](OperatedSystem[BackedUpT], api.B
 
         position = await self._group.replace_data(node, lambda: BackedUpServer.clone(server, primary.machine))
         return f"restarted from a clone of {primary.machine.name}, and is at log position {position}"
+
+    async def _restore_primary(self, node: str, backup: bytes) -> tuple[api.Evidence, ...]:
+        outcome: api.Restore | None = None
+
+        async def restore() -> None:
+            nonlocal outcome
+            server = await self._upload_backup(node, backup)
+            try:
+                outcome = await self._recover(server, _BACKUP)
+            except api.OperationFailed as error:
+                outcome = api.Restore(by="", rejection=str(error))
+                raise
+
+        try:
+            position = await self._group.replace_data(node, restore)
+            what = f"{node}: restarted from its backup, and is at log position {position}"
+        except api.OperationFailed as error:
+            if outcome is None:  # the node is down, so no data has been discarded
+                raise
+            what = f"{node}: the restore failed: {error}"
+        # An older backup may lack writes that the checker would require.
+        checked = outcome if backup is self.latest_backup else None
+        evidence = [api.Evidence(what=what, shown=True, node=node, restore=checked)]
+        for replica in self._servers:
+            if replica != node:
+                what = f"{replica}: discarded its data, to be cloned from {node}"
+                evidence.append(api.Evidence(what=what, shown=True, node=replica))
+        return tuple(evidence)
 
     async def _upload_backup(self, node: str, backup: bytes) -> BackedUpT:
         """Copy a backup to a node, and return the node's server."""

@@ -5,57 +5,15 @@ import contextlib
 
 import pytest
 
-from harness.api import BackgroundWork, Level, Mode, NodeError, OperationFailed, Role, SystemConfig, together
-from harness.api.system import receive_work, routed_client, set_up
+from harness.api import BackgroundWork, Level, Mode, NodeError, OperationFailed, Role
+from harness.api.system import receive_work
 from nodes.systems.mysql.galera import GaleraSystem
 from nodes.systems.mysql.system import MariaDBSystem
 from nodes.systems.postgresql.system import PostgresSystem
 from tests.support.backends.local_cluster import on_cluster, until
+from tests.support.running_system import call, joined, running
 
 pytestmark = pytest.mark.needs("power cuts", "PostgreSQL", "mariadbd")
-
-
-@contextlib.asynccontextmanager
-async def running(kind, cluster, mode=Mode.SEMI_SYNC, thresholds=None, **settings):
-    settings["ports"] = {"server": 15000}  # the known issues of the track record have the default port
-    system = kind(
-        SystemConfig(
-            mode=mode, nodes=tuple(cluster.machines), settings=settings, seed=0, thresholds=thresholds
-        )
-    )
-    await set_up(system, cluster)
-    try:
-        await together(system.start(machine) for machine in cluster.machines.values())
-        await system.form()
-        yield system
-    finally:
-        await system.disconnect()
-
-
-async def call(system, method, *args, node=None):
-    client = system.client(node) if node else routed_client(system, 0)
-    try:
-        return await getattr(client, method)(*args)
-    finally:
-        await client.close()
-
-
-async def joined(system, node, role, elements):
-    """Wait until a node has caught up in this role, and shows these elements."""
-
-    async def condition():
-        await asyncio.sleep(0.1)
-        try:
-            status = await system.status(node)
-            # Until the node has caught up, the adapter may kill it for a rebuild, which would interrupt a read.
-            if (status.role, status.counts) != (role, True):
-                return False
-            read = await call(system, "peek", ["key"], node=node)
-        except NodeError, OperationFailed:
-            return False
-        return read.value == [elements]
-
-    await until(condition, f"{node} as {role} with {elements}", deadline_s=120)
 
 
 async def failover_waits_for_the_node_with_the_write_and_fences_a_paused_primary(cluster, unexpected_exits):

@@ -268,3 +268,32 @@ async def test_a_restored_node_is_the_primary_of_a_new_epoch_and_the_others_are_
     await settle(group)
     assert (group.primary, group.epoch, n1.writable) == ("n1", 2, True)
     assert [(server.clones, server.log) for server in (n1, n2, n3)] == [(0, 5), (1, 5), (1, 5)]
+
+
+@on_group
+async def test_a_removed_replica_is_never_promoted_and_returns_as_a_clone(group, n1, n2, n3):
+    await group.remove("n2")
+    with pytest.raises(api.OperationFailed):
+        await group.promote("n2")
+    await group.promote("n3")
+    await settle(group)
+    assert (group.members(), group.caught_up("n2")) == (("n1", "n3"), False)
+    assert (n2.clones, n2.process.returncode) == (0, None)
+
+    await n2.kill()
+    group.add("n2")
+    await group.start("n2")
+    await settle(group)
+    assert (n2.clones, n2.source, group.caught_up("n2")) == (1, n3, True)
+
+
+@on_group
+async def test_a_primary_is_removed_only_after_it_has_handed_over(group, n1, n2, n3):
+    with pytest.raises(api.OperationFailed, match="is the primary"):
+        await group.remove("n1")
+    n1.log = 7
+    n2.lags = True
+    await group.step_down("n1")
+    await group.remove("n1")
+    assert (group.primary, n3.log, n3.writable) == ("n3", 8, True)
+    assert (n1.writable, n1.process.returncode) == (False, None)

@@ -28,32 +28,45 @@ async def replace_member(system, cluster, node, elements):
     return members
 
 
+async def replace_a_standby_and_the_primary(cluster, names, without_n2):
+    async with running(PostgresSystem, cluster, parameters={"synchronous_standby_names": names}) as system:
+        members = await replace_member(system, cluster, "n2", [])
+        assert members == f"the members are n1, n3, and synchronous_standby_names is '{without_n2}'"
+        await replace_member(system, cluster, "n1", [0])
+
+
+async def with_node_names(cluster):
+    await replace_a_standby_and_the_primary(cluster, "ANY 1 (n1, n2, n3)", "ANY 1 (n1, n3)")
+
+
+async def with_the_users_name(cluster):
+    await replace_a_standby_and_the_primary(cluster, "east", "east")  # n2 has this name at first
+
+
+async def with_any_name(cluster):
+    await replace_a_standby_and_the_primary(cluster, "*", "*")
+
+
 @pytest.mark.parametrize(
-    ("names", "without_n2"),
+    "replace",
     [
-        ("ANY 1 (n1, n2, n3)", "ANY 1 (n1, n3)"),
-        pytest.param("east", "east", marks=pytest.mark.long),  # n2 has this name at first
-        pytest.param("*", "*", marks=pytest.mark.long),
+        with_node_names,
+        pytest.param(with_the_users_name, marks=pytest.mark.long),
+        pytest.param(with_any_name, marks=pytest.mark.long),
     ],
 )
-def test_a_removed_node_keeps_running_but_no_longer_replicates(names, without_n2, tmp_path):
-    async def replace_a_standby_and_the_primary(cluster):
-        parameters = {"synchronous_standby_names": names}
-        async with running(PostgresSystem, cluster, parameters=parameters) as system:
-            members = await replace_member(system, cluster, "n2", [])
-            assert members == f"the members are n1, n3, and synchronous_standby_names is '{without_n2}'"
-            await replace_member(system, cluster, "n1", [0])
+def test_a_removed_node_keeps_running_but_no_longer_replicates(replace, tmp_path):
+    on_cluster(replace, tmp_path, timeout_s=400)
 
-    on_cluster(replace_a_standby_and_the_primary, tmp_path, machines=3, timeout_s=400)
+
+async def remove_the_only_listed_standby(cluster):
+    async with running(PostgresSystem, cluster, parameters={"synchronous_standby_names": "n2"}) as system:
+        with pytest.raises(OperationFailed, match="commits would block"):
+            await system.remove_member("n2")
+        await call(system, "append", "key", 1)
+        await joined(system, "n2", Role.REPLICA, [1])
 
 
 @pytest.mark.long
 def test_the_only_listed_standby_is_not_removed(tmp_path):
-    async def remove_it(cluster):
-        async with running(PostgresSystem, cluster, parameters={"synchronous_standby_names": "n2"}) as system:
-            with pytest.raises(OperationFailed, match="commits would block"):
-                await system.remove_member("n2")
-            await call(system, "append", "key", 1)
-            await joined(system, "n2", Role.REPLICA, [1])
-
-    on_cluster(remove_it, tmp_path, machines=3, timeout_s=400)
+    on_cluster(remove_the_only_listed_standby, tmp_path, timeout_s=400)

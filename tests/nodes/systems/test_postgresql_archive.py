@@ -153,7 +153,7 @@ def test_the_archive_command_succeeds_only_if_the_archive_has_the_file(tmp_path)
 
 
 def settings_of(tmp_path, text):
-    config = ""
+    config = "mode: async"
     if text is not None:
         (tmp_path / "my.conf").write_text(text)
         config = f"config: {tmp_path}/my.conf"

@@ -1,7 +1,7 @@
 """Planted bugs in changes of members and in backups. Each one imitates a published bug, and links to its report.
 
-Each `Edit` replaces a text that must occur exactly once in a module of `nodes.reference`. Random plans contain none
-of these operations, so `where` names the scenario of the matrix whose steps expose the bug.
+Each `Edit` replaces a text that must occur exactly once in a module of `nodes.reference`. Random plans contain
+none of these operations, so `where` names the scenario of the matrix whose steps expose the bug.
 """
 
 from harness.api.contract import Mode

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from harness.api import Effect, Mode
+from harness.api import Mode
+from harness.api.checker import Uncertainty
 from harness.api.planning import Bug
 from harness.api.steps import Block, Heal, Inject, Parallel, Sleep, Step
 from harness.features.fuzzing import scenarios
@@ -45,7 +46,7 @@ def scenario_of(seed: int) -> Scenario:
         nodes=nodes,
         settings={"failover": failover, "k": 1 + draws.below(nodes // 2)},
     )
-    if seed % 4 < 2:
+    if not has_random_faults(seed):
         name = "member-replaced" if changes_members else "backup-restored"
         return scenarios.scenario(seed, replace(fuzz_target, fault_scenario=name))
     generated = scenarios.scenario(seed, fuzz_target)
@@ -53,6 +54,10 @@ def scenario_of(seed: int) -> Scenario:
     add_steps = removals if changes_members else restore
     added = tuple(add_steps(draws, generated.time_limit_s))
     return replace(generated, faults=(), steps=(Parallel((Block(plan), Block(added))),))
+
+
+def has_random_faults(seed: int) -> bool:
+    return seed % 4 >= 2
 
 
 def removals(draws: Draws, span_s: float) -> Iterator[Step]:
@@ -77,21 +82,32 @@ def pause(draws: Draws, most_s: float) -> Sleep:
     return Sleep(round(0.05 + draws.unit() * most_s, 3))
 
 
-def findings(result: RunResult) -> list[str]:
-    return [finding.title for check in result.checks for finding in check.findings]
+def unexplained(result: RunResult) -> list[str]:
+    """Return the findings, except those about a fault or a restore that another fault has kept from working."""
+    findings = (finding for check in result.checks for finding in check.findings)
+    return [
+        finding.title
+        for finding in findings
+        if finding.verdict is not Verdict.PASSED
+        if finding.uncertainty is not Uncertainty.UNTESTED and finding.label != "unfinished-restore"
+    ]
 
 
 @pytest.mark.parametrize("seed", range(1, size(4, 1000) + 1))
 def test_the_correct_store_passes(tmp_path: Path, seed: int) -> None:
     result = perform(Recording(tmp_path, scenario_of(seed)))
-    assert result.verdict is Verdict.PASSED, (result.headline, findings(result))
+    assert not unexplained(result)
+    may_be_inconclusive = has_random_faults(seed) and result.verdict is Verdict.INCONCLUSIVE
+    assert result.verdict is Verdict.PASSED or may_be_inconclusive, result.headline
 
 
 @every_bug
 @pytest.mark.parametrize("seed", sample(range(1, 7), [1]))
 def test_the_matrix_finds_each_bug(tmp_path: Path, bug: Bug, seed: int) -> None:
     assert bug.where.fault_scenario
-    base_scenario = Scenario(name="x", mode=Mode.QUORUM, backend="sim", time_limit_s=4, settings={"bug": bug.name})
+    base_scenario = Scenario(
+        name="x", mode=Mode.QUORUM, backend="sim", time_limit_s=4, settings={"bug": bug.name}
+    )
     scenario = matrix_scenario(base_scenario, FaultScenarioId(bug.where.fault_scenario), seed)
     assert perform(Recording(tmp_path, scenario)).verdict is Verdict.FAILED
 
@@ -100,6 +116,7 @@ def test_the_matrix_finds_each_bug(tmp_path: Path, bug: Bug, seed: int) -> None:
 @every_bug
 def test_fuzzing_finds_each_bug_with_its_hints(tmp_path: Path, bug: Bug) -> None:
     results = (
-        perform(Recording(tmp_path / str(seed), scenarios.scenario(seed, planted(bug)))) for seed in range(1, 6)
+        perform(Recording(tmp_path / str(seed), scenarios.scenario(seed, planted(bug))))
+        for seed in range(1, 6)
     )
     assert any(result.verdict is Verdict.FAILED for result in results)

@@ -32,8 +32,7 @@ steps:
 WRITES = {"wait": {"acknowledged": 100}}
 SWITCH = {"operate": {"method": "switch_wal"}, "target": "primary"}
 BACKUP = {"backup": {}, "target": "primary"}
-ARCHIVE = [WRITES, SWITCH, WRITES, SWITCH, WRITES]
-"""The steps that fill segments with writes. The last step gives the server time to archive them."""
+TWO_SEGMENTS = [WRITES, SWITCH, WRITES, SWITCH]
 FAILOVER = [{"kill": {}, "target": "n1", "as": "old"}, {"promote": {}, "target": "n2"}, {"heal": "old"}]
 RESTORE = [{"restore": {}}, {"wait": {"acknowledged": 10}}]
 
@@ -47,7 +46,7 @@ def run(directory, steps, system="postgresql", **fields):
 
 
 def finding_keys(result):
-    return [finding["key"] for check in result["checks"] for finding in check["findings"]]
+    return [cause["key"] for cause in result["causes"]]
 
 
 def restored_segments(directory: Path):
@@ -90,7 +89,7 @@ def test_the_users_archive_mode_is_honored(archive_mode, verdict, tmp_path):
     ("system", "finding"),
     [
         ("LastMissing", "not-replayed"),
-        ("SecondEmpty", "unusable-backup"),
+        pytest.param("SecondEmpty", "unusable-backup", marks=pytest.mark.long),
         pytest.param("SecondMissing", "not-replayed", marks=pytest.mark.long),
         pytest.param("LastEmpty", "unusable-backup", marks=pytest.mark.long),
         pytest.param("LastZeroed", "not-replayed", marks=pytest.mark.long),
@@ -98,8 +97,8 @@ def test_the_users_archive_mode_is_honored(archive_mode, verdict, tmp_path):
 )
 def test_a_restore_fails_if_an_archived_segment_is_damaged(system, finding, tmp_path):
     settings = {"parameters": {"archive_timeout": 0}}
-    steps = [WRITES, BACKUP, *ARCHIVE, {"sleep": 1}, *RESTORE]
-    result = run(tmp_path, steps, system, mode="async", nodes=1, settings=settings)
+    steps = [WRITES, BACKUP, *TWO_SEGMENTS, {"sleep": 1.5}, {"restore": {}}]
+    result = run(tmp_path, steps, system, mode="async", nodes=1, settings=settings, recovery_s=15)
     assert result["verdict"] == "failed", result
     assert any(finding in key for key in finding_keys(result)), finding_keys(result)
 

@@ -72,8 +72,10 @@ class Durability(Checker):
         ledger = facts.ledger
         rows = np.flatnonzero(ledger.lost()).tolist()
         totals = LossTotals(restores.classify(facts, rows))
-        sampled = SampledEpochs(facts)
-        epoch_findings = (*_find_reused_epochs(facts), *sampled.violations())
+        sampled = list(SampledEpochs.between_restores(facts))
+        epoch_findings = list(_find_reused_epochs(facts))
+        for part in sampled:
+            epoch_findings += part.violations()
         others = (*unless_corrupted(run, integrity_violations(facts)), *_find_missing_evidence(facts))
         if not run.contract.has_primary:
             others += tuple(find_missing_copies(facts))
@@ -102,8 +104,8 @@ class Durability(Checker):
         if run.state.reading.read_through:
             statistics["duplicates"] = len(ledger.duplicates())
             summary += f"; {plural(statistics['duplicates'], 'duplicate')}"
-        if sampled.epochs:
-            summary += f"; {len(sampled.epochs)} epochs checked"
+        if epoch_count := sum(len(part.epochs) for part in sampled):
+            summary += f"; {epoch_count} epochs checked"
         summary += _summarize_other_violations((*epoch_findings, *others))
         applies = bool(findings or losses)
         forgotten = sum(facts.may_forget(*elections) for elections in facts.lineage.forgotten)

@@ -47,6 +47,13 @@ _KINDS = {
 }
 """For each requirement, the end of the finding's key, and the end of its title."""
 
+_CAUSES = {
+    Requirement.HOLE: ("durability/archive-gap",),
+    Requirement.BACKUP: ("durability/incomplete-restore/hole",),
+    Requirement.ARCHIVE: ("durability/archive-gap", "durability/incomplete-restore"),
+}
+"""The findings that can explain the missing writes of each requirement."""
+
 
 class _Account(Struct, frozen=True):
     """A restore, and the missing writes for which it is responsible, whatever their outcome."""
@@ -244,7 +251,6 @@ def _lacking_writes(
     ids = list(dict.fromkeys(write.id for write in writes))
     read_ns = facts.read_ns(first.key) or facts.stopped_ns
     why = _why_required(injection, backup, requirement)
-    has_gap = requirement is Requirement.ARCHIVE and injection.restore and injection.restore.gap
     diagnosis = Diagnosis(
         clause="incomplete-restore",
         title=title,
@@ -254,7 +260,7 @@ def _lacking_writes(
         lost=True,
         lost_ns=injection.injected_ns,
         site=_site(facts, injection),
-        possible_causes=("durability/archive-gap",) if has_gap else (),
+        possible_causes=_CAUSES[requirement],
     )
     acknowledged = ExplanationLine(first.end_ns, f"{acknowledger} acknowledges {first.element}")
     what = "shows the deleted key" if first.is_delete else "lacks the write"

@@ -53,9 +53,10 @@ from itertools import combinations, groupby, pairwise, takewhile
 from operator import attrgetter
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.fault_effects import active_injections, crashed_nodes, proven_interval
+from checkers.evidence.fault_effects import FOREVER, active_injections, crashed_nodes, proven_interval
 from checkers.evidence.primaries import SAMPLE_NS
 from checkers.evidence.restarts import restarts_of
 from checkers.evidence.text import at, last_restart, with_explanation
@@ -71,6 +72,7 @@ from harness.api.checker import (
     decisive,
     violation,
 )
+from harness.api.injection import since_restore
 from harness.api.runbook import affected_nodes
 from harness.history.history import Outcome
 
@@ -100,6 +102,16 @@ class _Period(Struct, frozen=True):
 
 class SampledEpochs:
     """The epochs in the status samples of a run. `epochs` is empty if they cannot be checked."""
+
+    @classmethod
+    def between_restores(cls, facts: RunFacts) -> Iterator[SampledEpochs]:
+        """Yield the epochs of each part of a run. A restore forms a new cluster, which must keep its own votes."""
+        starts_ns = (0, *(restore.until_ns or FOREVER for restore in facts.restores))
+        ends_ns = (*(restore.from_ns for restore in facts.restores), FOREVER)
+        for since_ns, until_ns in zip(starts_ns, ends_ns, strict=True):
+            statuses = [sample for sample in facts.statuses if since_ns <= sample.at_ns < until_ns]
+            faults = since_restore([fault for fault in facts.injections if fault.from_ns < until_ns])
+            yield cls(replace(facts, statuses=statuses, injections=faults) if facts.restores else facts)
 
     def __init__(self, facts: RunFacts) -> None:
         self._facts = facts

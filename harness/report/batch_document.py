@@ -13,6 +13,7 @@ The default output is short, but it includes everything that limits the meaning 
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -137,11 +138,8 @@ def _verdict(result: BatchResult, links: Links, found: Failures) -> Iterator[Blo
     if not result.coverage.tested:
         sentences = f"{sentences} {overview.describe_totals(result)}"
     trade_offs = result.comparison.trade_offs
-    rpo_and_rto = (
-        ""
-        if trade_off_text.needs_table(trade_offs)
-        else "".join(map(trade_off_text.in_a_sentence, trade_offs))
-    )
+    describe = partial(trade_off_text.in_a_sentence, beside_restores=bool(result.totals.restores))
+    rpo_and_rto = "" if trade_off_text.needs_table(trade_offs) else "".join(map(describe, trade_offs))
     banner: list[Block] = [
         Paragraph((sentences, Span(f" {rpo_and_rto}", level=Level.DIGEST)), style="answer"),
         *(Paragraph(gap, "incomplete") for gap in result.gaps),

@@ -211,7 +211,7 @@ def _sums(test_case: TestCaseResult, *, with_failovers: bool) -> Row:
     if run is None or run.skipped:
         return {}
     if test_case.totals.runs > 1:
-        run = replace(run, **{name: getattr(test_case.totals, name) for name in SUMMED})
+        run = replace(run, **{name: getattr(test_case.totals, name) for name in (*SUMMED, "restores")})
         timing = replace(run.timing, latency=Latency())
         run = replace(run, lost=run.lost if run.looked_for else None, rpo=None, rto=None, timing=timing)
     return _statistics(run, with_failovers=with_failovers)
@@ -260,6 +260,9 @@ def _other_violation(run: RunSummary) -> Entry | None:
         return None
     other = ("other", FAILURE)
     legend = (other, " a violation other than a lost write")
+    if any(restore.missing for restore in run.restores):
+        other = ("restore", FAILURE)
+        legend = (other, " a restore lacked writes that it had to contain")
     if not run.lost:
         return Entry(other, Verdict.FAILED, (legend,))
     of_losses = _permission(run.assumed) if run.lost == run.permitted else _INCONCLUSIVE

@@ -180,15 +180,16 @@ def _name_group(group: Sequence[str], modes: Sequence[str], separator: str = " =
     return separator.join(group)
 
 
-def in_a_sentence(trade_off: TradeOff) -> str:
+def in_a_sentence(trade_off: TradeOff, *, beside_restores: bool = False) -> str:
     """Return the RPO of a mode's worst loss and its RTO, or "" if neither was measured."""
+    rpo = "RPO of the mode" if beside_restores else "RPO"
     phrases = []
     loss = trade_off.worst_loss
     if loss and loss.rpo:
         lag = f" ({summary_text.lag(loss.rpo.lag)})" if loss.rpo.lag else ""
-        phrases.append(f"RPO: {seconds(loss.rpo.seconds)} {loss.detail}{lag}.")
+        phrases.append(f"{rpo}: {seconds(loss.rpo.seconds)} {loss.detail}{lag}.")
     elif loss and loss.number == 0:
-        phrases.append("RPO: 0 s.")
+        phrases.append(f"{rpo}: 0 s.")
     if trade_off.rto:
         phrases.append(f"RTO: {f'{trade_off.rto.text} {trade_off.rto.detail}'.strip()}.")
     return " ".join(phrases)

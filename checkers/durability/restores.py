@@ -62,12 +62,6 @@ class _Account(Struct, frozen=True):
     rolled_back: Mask
 
     @property
-    def restore(self) -> Restore | None:
-        """The result of the restore, or None unless it succeeded."""
-        restore = self.evidence.injection.restore
-        return restore if restore and not restore.rejection else None
-
-    @property
     def lacking(self) -> Mapping[Requirement, Mask]:
         """The writes that the restored data had to contain, but lacked."""
         return {reason: mask & self.rolled_back for reason, mask in self.evidence.required.items()}
@@ -105,10 +99,11 @@ def add_statistics(facts: RunFacts, losses: Losses) -> Losses | None:
     looked_for = losses.looked_for
     for account in facts.derived(_accounts):
         missing = account.rolled_back & ledger.acknowledged()
-        if account.evidence.injection.restore is None:
+        injection = account.evidence.injection
+        if injection.restore is None:
             looked_for -= ledger.operations(missing)
             continue
-        lacking = np.logical_or.reduce(list(account.lacking.values())) if account.restore else missing
+        lacking = np.logical_or.reduce(list(account.lacking.values())) if injection.has_restored else missing
         later = missing & ~lacking
         last_ns = account.evidence.last_acknowledged_ns
         rpo = Rpo(
@@ -140,7 +135,7 @@ def find_violations(facts: RunFacts) -> Iterator[Finding]:
             for requirement, mask in account.lacking.items():
                 if mask.any():
                     yield _lacking_writes(facts, account.evidence, backup, requirement, mask)
-            if not any(mask.any() for mask in account.evidence.required.values()):
+            if not any((mask & ~facts.ledger.erased).any() for mask in account.evidence.required.values()):
                 yield _untested(f"nothing shows that {name} had to contain an acknowledged write")
 
 
@@ -148,7 +143,7 @@ def _accounts(facts: RunFacts) -> Sequence[_Account]:
     accounts = []
     for restore in facts.derived(restored_writes):
         account = _Account(restore, restore.missing & ~restore.gone)
-        if account.restore and _is_followed_by_fault(facts, restore.injection):
+        if restore.injection.has_restored and _is_followed_by_fault(facts, restore.injection):
             # The later fault may have lost a required write, so the restore is responsible only if it cannot have.
             for mask in account.lacking.values():
                 for write in facts.ledger.writes(mask):
@@ -166,14 +161,14 @@ def _is_followed_by_fault(facts: RunFacts, restore: Injection) -> bool:
     until_ns = int(ledger.return_ns[survivors].min(initial=FOREVER))
     faults = [fault for fault in facts.injections if fault.effects != () and not fault.idle]
     return any(
-        not fault.is_restore and (fault.from_ns <= until_ns or fault.has_effect(*DAMAGE))
+        not fault.has_restored and (fault.from_ns <= until_ns or fault.has_effect(*DAMAGE))
         for fault in active_injections(faults, since_ns=since_ns)
     )
 
 
 def _classify_in_period(facts: RunFacts, rows: Sequence[int]) -> Iterator[LostElement]:
     """Classify writes that were lost after the last restore in `facts`, or in a run that has none."""
-    since_ns = restored_ns(facts.restores[-1]) if facts.restores else 0
+    since_ns = restored_ns(facts.restores[-1]) if facts.restores else -FOREVER
     calls_ns = facts.ledger.call_ns
     yield from facts.derived(LossClassifier).classify(row for row in rows if calls_ns[row] >= since_ns)
     for write in (facts.ledger.write(row) for row in rows if calls_ns[row] < since_ns):

@@ -33,7 +33,7 @@ class Rule(enum.Enum):
     REPEATED_DELIVERY = "The contract does not have `forbids_duplicates`."
     PARTIAL_READS = "The contract has `partial_reads`, so a node need not return every element."
     DEGRADED = "The system may acknowledge a write with fewer copies if it marks the write as degraded."
-    FORGOTTEN_EPOCH = "The only voter had lost its disk, or the disk of a voter had faked its flushes."
+    FORGOTTEN_EPOCH = "The only node that knew the epoch had lost its disk, or a voter had faked its flushes."
 
     @property
     def label(self) -> str:

@@ -136,10 +136,11 @@ class RunFacts(RecordedRun, frozen=True, kw_only=True):
     def may_forget(self, before: Elected, after: Elected) -> bool:
         """Return whether a node that won the election `before` may reuse an epoch number in the election `after`.
 
-        This is permitted in two cases. Either the node lost its disk and was the only voter, or a disk that faked
-        its flushes may have made one of the voters forget the epoch.
+        This is permitted in two cases. Either the node lost its disk and no other voter had to know the epoch, or
+        a disk that faked its flushes may have made one of the voters forget it.
         """
-        if after.heard == (after.node,) and self.lost_its_disk(before, after):
+        was_unknown_to_voters = after.heard == (after.node,) or before.cause is Cause.OPERATOR
+        if was_unknown_to_voters and self.lost_its_disk(before, after):
             return True
         since_ns = before.at_ns - self.clock_error_ns
         until_ns = after.at_ns + self.clock_error_ns
@@ -258,7 +259,7 @@ class RunFacts(RecordedRun, frozen=True, kw_only=True):
                     (election.at_ns - self.clock_error_ns, "an election proceeded without the last primary")
                 )
         # A restore destroys all nodes at once, so it leaves no former primary.
-        restored = {fault.id for fault in self.restores if fault.restore and not fault.restore.rejection}
+        restored = {fault.id for fault in self.restores if fault.has_restored}
         destroyed_ns = [
             destruction.from_ns
             for destruction in self.destructions

@@ -19,7 +19,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from checkers.evidence.facts import RunFacts, facts_of
-from checkers.evidence.fault_effects import restored_ns
+from checkers.evidence.fault_effects import FOREVER, restored_ns
 from checkers.evidence.text import names
 from harness.api.checker import CheckResult, Finding, Operation, Outcome, RecordedRun, inconclusive_finding
 from harness.api.workload import Element, takes
@@ -85,7 +85,7 @@ def keys(run: RecordedRun, until_ns: int) -> Iterator[Mapping[str, Sequence[Call
     one batch for each period.
     """
     restores = [restore for restore in facts_of(run).restores if restore.from_ns < until_ns]
-    starts_ns = (0, *map(restored_ns, restores))
+    starts_ns = (-FOREVER, *map(restored_ns, restores))
     ends_ns = (*(restore.from_ns for restore in restores), until_ns)
     for since_ns, end_ns in zip(starts_ns, ends_ns, strict=True):
         yield from _batches(partial(_calls_of_period, run, since_ns, end_ns))
@@ -109,7 +109,7 @@ def _batches(list_calls: Callable[[], Iterator[tuple[str, Call]]]) -> Iterator[M
 def _calls_of_period(run: RecordedRun, since_ns: int, until_ns: int) -> Iterator[tuple[str, Call]]:
     """Yield the calls from `since_ns` on, and the earlier writes that the reads of this period show."""
     restored = set[Element]()
-    if since_ns:
+    if since_ns > -FOREVER:
         for read in run.history:
             if read.outcome is Outcome.OK and since_ns <= read.call_ns < until_ns:
                 restored.update(run.workload.sees(read))

@@ -83,7 +83,7 @@ class _EarlierFacts(RunFacts, frozen=True, kw_only=True):
 class RestoredWrites:
     """The evidence about one restore. Each mask selects rows of the ledger, whatever their outcome.
 
-    `since_ns` is the end of the previous restore, or 0.
+    `since_ns` is the end of the previous restore, if there is one.
     """
 
     def __init__(self, facts: RunFacts, injection: Injection, since_ns: int) -> None:
@@ -345,7 +345,7 @@ class RestoredWrites:
 
 def restored_writes(facts: RunFacts) -> Sequence[RestoredWrites]:
     """Return the evidence about each restore of a run, in time order. Call it through `facts.derived`."""
-    starts_ns = (0, *map(restored_ns, facts.restores))
+    starts_ns = (-FOREVER, *map(restored_ns, facts.restores))
     return [
         RestoredWrites(facts, restore, since_ns)
         for restore, since_ns in zip(facts.restores, starts_ns, strict=False)

@@ -293,7 +293,7 @@ def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged
         signature = f"{first.kind}/{signature}".removesuffix("/")
     else:
         sentence = "The servers worked before the faults, and the guarantees cover these faults."
-        if any(fault.restore for fault in run.injections):
+        if any(fault.has_restored for fault in run.injections):
             sentence = "The cluster was restored from a backup that had reported success, and must be usable."
         sentence = suspects.explain(sentence)
         if last_exit and server_failures.asks_for_operator(last_exit):

@@ -266,6 +266,11 @@ class Injection(Struct, frozen=True, kw_only=True):
         return next((evidence.restore for evidence in self.injected if evidence.restore), None)
 
     @property
+    def has_restored(self) -> bool:
+        """Whether the fault restored the whole cluster, and the server's tool accepted the backup."""
+        return self.restore is not None and not self.restore.rejection
+
+    @property
     def is_restore(self) -> bool:
         """Whether the fault restored the whole cluster, or tried to and ended without a result."""
         return self.restore is not None or (self.has_effect(Effect.RESTORED) and self.injected_ns is None)
@@ -314,7 +319,7 @@ def since_restore(injections: Sequence[Injection]) -> Sequence[Injection]:
 
     A fault that may have corrupted a disk remains, because the backup may contain the corruption.
     """
-    restores = (fault for fault in injections if fault.restore and not fault.restore.rejection)
+    restores = (fault for fault in injections if fault.has_restored)
     restore = max(restores, key=lambda fault: fault.from_ns, default=None)
     if restore is None:
         return injections

@@ -242,7 +242,7 @@ def _statistics(result: RunResult) -> Iterator[Block]:
         Field("Failovers", (str(result.failovers), detail(aside(rule))) if result.has_primary else ""),
         Field("Switchovers", str(result.switchovers) if result.switchovers else ""),
         Field("Data lost (RPO)", _rpo(result.rpo)),
-        Field("RPO of the restore", _restore_rpo(result.restores)),
+        Field("Restore RPO", _restore_rpo(result.restores)),
         Field("Recovery (RTO)", (seconds(result.rto), detail(aside(_describe_rto(result))))),
         Field("Latency (p50)", (milliseconds(result.timing.latency.p50), aside(p99))),
     ]

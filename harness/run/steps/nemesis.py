@@ -214,7 +214,7 @@ class Nemesis:
         finally:
             if injection is not None:
                 await self._heal(injection, active.fault)
-        if injection.restore and not injection.restore.rejection and self.on_restored:
+        if injection.has_restored and self.on_restored:
             with contextlib.suppress(Interrupted):
                 await unless(self._ending.wait(), self.on_restored())
 

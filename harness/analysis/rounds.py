@@ -1,7 +1,9 @@
 """Reads from the log of a scenario's steps which rounds were effective, and in which round a violation began.
 
 A round is *effective* if it ran to its end, each of its injections took effect, and each of its conditions was
-met.
+met. An *operation* is an injection without effects, such as a backup, that runs in parallel with other steps. It
+need not succeed, because their faults may make it fail. If it ends before a fault begins, the round has not tested
+its choice `moment`, and is reported without it.
 """
 
 from collections import defaultdict
@@ -10,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from harness.api.injection import Injection
-from harness.api.steps import Inject, Round, numbered, walk
+from harness.api.steps import Inject, Parallel, Round, Step, numbered, walk
 from harness.history.history import History
 from harness.record.result import ROUNDS, PreconditionResult, RootCause, RoundResult, RunResult, ranges
 from harness.record.step_log import StepOutcome, StepState
@@ -35,14 +37,20 @@ def results_of(
             continue
         steps = dict(walk(step.steps, number))
         has_ended = round_outcomes[-1].number == number
+        operations = _operations_of(round_outcomes, steps, by_id)
+        required = (outcome for outcome in round_outcomes if outcome.number not in operations)
         is_effective = has_ended and all(
-            _has_succeeded(outcome, steps.get(outcome.number), by_id) for outcome in round_outcomes
+            _has_succeeded(outcome, steps.get(outcome.number), by_id) for outcome in required
         )
-        level_choice = {"thresholds": scenario.level.value} if scenario.level else {}
+        choices = dict(step.choices)
+        if scenario.level:
+            choices["thresholds"] = scenario.level.value
+        if not all(_meets_fault(operation, injections) for operation in operations.values()):
+            choices.pop("moment", None)
         results.append(
             RoundResult(
                 number=position,
-                choices={**step.choices, **level_choice},
+                choices=choices,
                 from_ns=min(outcome.from_ns for outcome in round_outcomes),
                 until_ns=round_outcomes[-1].until_ns,
                 effective=is_effective,
@@ -72,6 +80,25 @@ def with_rounds(result: RunResult, rounds: Sequence[RoundResult], history: Histo
         return cause
 
     return replace(result, rounds=tuple(rounds), causes=tuple(map(with_round, result.causes)))
+
+
+def _operations_of(
+    outcomes: Sequence[StepOutcome], steps: Mapping[str, Step], by_id: Mapping[int, Injection]
+) -> dict[str, Injection]:
+    """Return the operations of a round by the numbers of their steps."""
+    parallel = tuple(f"{number}." for number, step in steps.items() if isinstance(step, Parallel))
+    operations = {}
+    for outcome in outcomes:
+        if outcome.number.startswith(parallel) and isinstance(steps[outcome.number], Inject):
+            for injection in filter(None, map(by_id.get, outcome.injections)):
+                if injection.effects == ():
+                    operations[outcome.number] = injection
+    return operations
+
+
+def _meets_fault(operation: Injection, injections: Sequence[Injection]) -> bool:
+    faults = (fault for fault in injections if fault.effects and fault.injection_proven)
+    return any(operation.from_ns <= fault.from_ns <= (operation.injected_ns or 0) for fault in faults)
 
 
 def _has_succeeded(outcome: StepOutcome, step: object, by_id: Mapping[int, Injection]) -> bool:

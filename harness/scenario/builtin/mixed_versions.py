@@ -6,6 +6,7 @@ keeps a node's release, so the versions stay mixed for the rest of the run.
 
 from collections.abc import Iterator
 
+from harness.api.backups import Backups
 from harness.api.conditions import ALL, Condition, ConditionKind
 from harness.api.fault_scenario import FaultScenario, Group, ScenarioTiming, heal, writes_acknowledged
 from harness.api.interfaces import Maintenance
@@ -29,9 +30,7 @@ def before(steps: Steps, fault_scenario: FaultScenario, timing: ScenarioTiming) 
 
     The first node keeps the old release. It usually is the primary, which operators upgrade last.
     """
-    # A scenario that stops nodes upgrades them by itself, and a shutdown would flush the files of the setup.
-    stops_nodes = any(step.fault == STOP for step in injections_in(steps))
-    if stops_nodes or fault_scenario.unflushed_setup or fault_scenario.group is Group.NONE:
+    if not _suits(steps, fault_scenario):
         return
     draws = Draws(derive(timing.seed, "upgrades"))
     candidates = draws.shuffled(timing.contract.nodes[1:])
@@ -41,3 +40,14 @@ def before(steps: Steps, fault_scenario: FaultScenario, timing: ScenarioTiming) 
         yield heal(_UPGRADE)
         yield timing.require(writes_acknowledged(), timing.bound_s + timing.start_s)
         yield timing.require(Condition(ConditionKind.CAUGHT_UP, (ALL,)), timing.bound_s + timing.start_s)
+
+
+def _suits(steps: Steps, fault_scenario: FaultScenario) -> bool:
+    if fault_scenario.group is Group.NONE:
+        return False
+    if any(step.fault == STOP for step in injections_in(steps)):  # the scenario upgrades nodes by itself
+        return False
+    if fault_scenario.unflushed_setup:  # a shutdown would flush the files of the setup
+        return False
+    # A replayed disk or a backup could be opened by another release than the one that wrote it.
+    return not (fault_scenario.disk_log or fault_scenario.interface is Backups)

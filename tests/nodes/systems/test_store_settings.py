@@ -45,7 +45,7 @@ def test_the_contract_follows_from_the_settings(scenario, copies, failover, read
     [
         (("etcd", "async", 3, {}), "mode"),
         (("etcd", "quorum", 3, {"parameters": {"listen-client-urls": "http://0.0.0.0:1"}}), "parameters"),
-        (("zookeeper", "quorum", 3, {"version": "3.9.2"}), "version"),
+        (("zookeeper", "quorum", 3, {"version": 3.9}), "version"),
         (("zookeeper", "quorum", 3, {"parameters": {"dataDir": "/"}}), "parameters"),
         (("mongodb", "sync", 3, {}), "mode"),
         (("mongodb", "quorum", 8, {}), "nodes"),

@@ -18,6 +18,8 @@ The injections have these names, and the target `$name` means their nodes:
 - `lagging` keeps down the replicas that a write does not need, so that the cluster depends on the others.
 - `fault` keeps the targets down or hinders them. `error` makes their disks fail first, and `damage` damages them.
 - `old` keeps the former primary down, and `intact` keeps down the other nodes that have the latest writes.
+- `upgrade` restarts a node with the new release, and `removed` keeps a replica out of the cluster.
+- `backup` is taken before the fault and again during it, and `restore` restores the latest one that succeeded.
 """
 
 from collections.abc import Iterable, Iterator
@@ -42,11 +44,24 @@ from harness.api.fault_scenario import (
     writes_attempted,
 )
 from harness.api.runbook import POWER_CUT, PROMOTE
-from harness.api.steps import MOST_ADVANCED, SUCCESSOR, Block, Inject, Round, Step, Unmet, Wait
+from harness.api.steps import (
+    MOST_ADVANCED,
+    SUCCESSOR,
+    Block,
+    Inject,
+    Parallel,
+    Round,
+    Step,
+    Unmet,
+    Wait,
+)
 from harness.randomness import Draws
 from harness.scenario.builtin.combinations.table import (
+    BACKUP,
     ERASE,
     KILL,
+    REMOVE,
+    RESTORE,
     TORN_WRITE,
     Combination,
     Duration,
@@ -57,6 +72,7 @@ from harness.scenario.builtin.combinations.table import (
     Table,
     Target,
 )
+from harness.scenario.builtin.mixed_versions import STOP
 from harness.scenario.builtin.storage import StorageFault, recovery_s
 
 _MISSED_WRITES = 20
@@ -96,13 +112,62 @@ class _Phases:
         self._harm = row.fault.harm
         self._active: list[str] = []
         """The names of the injections that the steps so far have not healed."""
+        self._absent = ""
+        """The part of a target that leaves out a removed member."""
 
     def all(self) -> Iterator[Step]:
+        moment = self._row.moment
+        if moment is Moment.MIXED_VERSIONS:
+            node = self._draws.choice(self._table.contract.nodes[1:])
+            yield self._block([self._begin(_inject(STOP, node, "upgrade"))])
+            yield from self._recovery()
         if self._row.past is not Past.NOTHING:
             yield self._block(self._past())
             yield from self._recovery()
-        yield self._block(self._prepare(), self._fault(), self._sequel())
+        if moment is Moment.BACKUP:
+            yield from self._during_backup()
+        elif moment is Moment.MEMBER_CHANGE:
+            yield from self._during_member_change()
+        else:
+            yield self._block(self._prepare(), self._fault(), self._sequel())
         yield from self._recovery()
+
+    def _during_backup(self) -> Iterator[Step]:
+        """Inject the fault while the primary is backed up, let the cluster recover, and restore it.
+
+        The fault may make that backup fail. Another one comes first, so that the round always has one to restore.
+        """
+        backup = _inject(BACKUP, "primary", "backup")
+        yield backup
+        yield heal("backup")
+        yield self._timing.prefer(writes_acknowledged())
+        backing_up = self._timing.prefer(
+            Condition(ConditionKind.BACKING_UP, ("backup",)), self._timing.start_s
+        )
+        preparation = tuple(self._prepare())
+        faults = self._block([backing_up], self._fault(), self._sequel())
+        yield Block((*preparation, Parallel((backup, faults)), heal("backup")))
+        yield from self._recovery()
+        yield _inject(RESTORE, "all", "restore")
+        yield heal("restore")
+
+    def _during_member_change(self) -> Iterator[Step]:
+        """Inject the fault right after a replica is removed, or right after it is added again."""
+        replica = "replica - $past" if self._follows_node() else "replica"
+        options = {"keep_running": self._draws.chance(0.5)}
+        removal = _inject(REMOVE, replica, "removed", options)
+        yield self._timing.prefer(NEXT_WRITE)
+        yield removal
+        if self._draws.chance(0.5):
+            self._absent = " - $removed"
+            yield self._block(self._fault(), self._sequel())
+            # Only a cluster that works can add a member.
+            yield self._timing.prefer(writes_acknowledged(), recovery_s(self._timing))
+            yield heal("removed")
+        else:
+            yield self._timing.prefer(writes_acknowledged(since="removed", count=_MISSED_WRITES))
+            yield heal("removed")
+            yield self._block(self._fault(), self._sequel())
 
     def _past(self) -> Iterator[Step]:
         row = self._row
@@ -145,7 +210,10 @@ class _Phases:
     def _fault(self) -> Iterator[Step]:
         """Inject the fault, and let its duration pass. The injection `fault` is active afterwards."""
         row = self._row
-        step = _inject(row.fault.name, self._target(), "fault", row.fault.options)
+        target = self._target()
+        step = _inject(row.fault.name, target and target + self._absent, "fault", row.fault.options)
+        if step.fault == STOP and Moment.MIXED_VERSIONS in self._table.moments:
+            step = replace(step, options={"upgrade": False})  # or else all nodes would soon be upgraded
         lasts = sleep(duration_s(row.duration, self._timing))
         if self._harm is Harm.DISK_ERROR:
             yield self._begin(replace(step, name="error"))
@@ -181,7 +249,7 @@ class _Phases:
         elif row.follows is Sequel.POWER_CUT:
             if keeps_down:  # a bad recovery often shows only after more writes and another crash
                 yield from self._resume_writes()
-            yield self._begin(_inject(POWER_CUT, "all", "cut"))
+            yield self._begin(_inject(POWER_CUT, f"all{self._absent}", "cut"))
             yield from self._heal("fault")
         elif row.follows is Sequel.FAILOVER:
             is_primary_away = row.target is Target.PRIMARY and (keeps_down or self._leaves_deposed_primary())

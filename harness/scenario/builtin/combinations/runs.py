@@ -1,8 +1,11 @@
 """Derives the table for a cluster, and divides the time limit of `combinations` among runs.
 
 A run has one level of thresholds, so a test case needs several runs. They also differ in how they are checked. The
-disk log cannot replay an instant before a promotion, and cannot withhold a node once a copy has been destroyed.
-The rounds that do neither therefore get runs of their own, with a disk log. The other runs end with a power cut.
+disk log cannot replay an instant before a promotion or an upgrade, and cannot withhold a node once a copy has been
+destroyed. The rounds that do none of this get runs of their own, with a disk log. The others end with a power cut.
+
+A round with a backup ends by restoring it, which may lose the latest writes, and would hide that a fault had lost
+them before. These rounds therefore get a run of their own too, and no other run ever restores a backup.
 
 How long a round takes is known only afterwards. Each run gets as many rounds as would fit on a fast host, and
 begins none after its `combinations_s`.
@@ -25,16 +28,18 @@ from harness.api.steps import Inject, Round
 from harness.api.system import System, has_levels
 from harness.randomness import Draws, derive
 from harness.scenario import assembly
+from harness.scenario.builtin import mixed_versions
 from harness.scenario.builtin.combinations import covering, rounds
 from harness.scenario.builtin.combinations.covering import Covering, TableSize
 from harness.scenario.builtin.combinations.table import (
+    BACKUP,
     FAULTS,
+    REMOVE,
+    RESTORE,
     TORN_WRITE,
     Combination,
     Duration,
-    Harm,
     Moment,
-    Past,
     Table,
 )
 from harness.scenario.builtin.fault_scenarios import why_power_cut_is_not_covered
@@ -47,6 +52,9 @@ _OTHER_SYSTEM_S = 600.0
 
 _LEAST_RUN_S = 60.0
 """The time is divided among further runs only if each has this long, because a start is expensive."""
+
+_RESTORING_SHARE = 1 / 6
+"""The share of the time for the rounds with a backup."""
 
 _LEAST_ROUND_S = 1.0
 """The time that a round takes on a fast host, apart from the duration of its fault."""
@@ -86,13 +94,16 @@ def table_of(scenario: Scenario, lacking: Collection[str] = ()) -> Table:
     """Return the table for a cluster. `lacking` names the capabilities that only this host lacks."""
     system = assembly.system(scenario)
     lacking = {*lacking, *(need.__name__ for need in plugins.load(Backend, scenario.backend).lacks)}
-    names = {PIN, PROMOTE, *(fault.name for fault in FAULTS)}
+    names = {PIN, PROMOTE, BACKUP, RESTORE, REMOVE, *(fault.name for fault in FAULTS)}
     moments = [Moment.AT_ONCE, Moment.CATCH_UP, Moment.ELECTION]
     if CrashPoints.__name__ not in lacking:
         moments.append(Moment.BEFORE_FLUSH)
     is_traced = TracesFiles.__name__ not in lacking
     if is_traced:
         moments.append(Moment.BACKGROUND_WORK)
+    moments += (Moment.BACKUP, Moment.MEMBER_CHANGE)
+    if mixed_versions.can_mix(system):
+        moments.append(Moment.MIXED_VERSIONS)
     contract = system.contract()
     table = Table(
         contract=contract,
@@ -116,6 +127,26 @@ def divide(scenario: Scenario, table: Table, timing: ScenarioTiming, *, in_one_r
     """Return the runs of a test case with their rounds. With `in_one_run`, the seed chooses one kind of run."""
     draws = Draws(derive(scenario.seed, "combinations", scenario.mode))
     limit_s = scenario.combinations_s or _default_limit_s(timing)
+    has_backups = any(row.moment is Moment.BACKUP for row in table.combinations)
+    if has_backups and not in_one_run:
+        restoring_s = _RESTORING_SHARE * limit_s
+        shares = _without_restores(table, timing, draws, limit_s - restoring_s, in_one_run=False)
+        return [*shares, _with_restores(table, timing, draws, restoring_s)]
+    if has_backups and draws.chance(_RESTORING_SHARE):
+        return [_with_restores(table, timing, draws, limit_s)]
+    return _without_restores(table, timing, draws, limit_s, in_one_run=in_one_run)
+
+
+def _with_restores(table: Table, timing: ScenarioTiming, draws: Draws, limit_s: float) -> Share:
+    rows = [row for row in table.combinations if row.moment is Moment.BACKUP]
+    share = Share("restored", draws.choice(table.levels), is_logged=False, limit_s=limit_s)
+    _deal(rows, [share], table, timing, draws)
+    return share
+
+
+def _without_restores(
+    table: Table, timing: ScenarioTiming, draws: Draws, limit_s: float, *, in_one_run: bool
+) -> list[Share]:
     rows_by_logging = _by_logging(table)
     loggings = [draws.choice(list(rows_by_logging))] if in_one_run else list(rows_by_logging)
     least_s = max(_LEAST_RUN_S, 4 * rounds.duration_s(Duration.LONG, timing))
@@ -162,12 +193,14 @@ def _deal(
 
 
 def _by_logging(table: Table) -> dict[bool, list[Combination]]:
-    """Group the combinations by whether their runs have a disk log."""
+    """Group the combinations without a backup by whether their runs have a disk log."""
     groups: dict[bool, list[Combination]] = {}
     for row in table.combinations:
-        destroys_copy = row.fault.harm is Harm.DESTRUCTION or row.past is Past.REBUILD
+        if row.moment is Moment.BACKUP:
+            continue
         promotes = table.is_manual and row.replaces_primary
-        groups.setdefault(table.can_log and not (destroys_copy or promotes), []).append(row)
+        can_replay = not (row.destroys_copy or promotes or row.moment is Moment.MIXED_VERSIONS)
+        groups.setdefault(table.can_log and can_replay, []).append(row)
     return groups
 
 

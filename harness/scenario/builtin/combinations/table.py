@@ -7,7 +7,9 @@ Invariants
 ----------
 
 - A round begins and ends with all nodes running and caught up, so the rules need not consider earlier rounds.
-- A round destroys at most one copy of a write, and only if the guarantee covers that.
+- A round destroys at most one copy of a write, and only if the guarantee covers that. A removed member counts
+  as a destroyed copy. A restore destroys all copies, but only after the cluster has recovered from the fault.
+- A round never upgrades the first node, so the versions are mixed after the upgrade of any other.
 - If an operator promotes a replica, no copy on any replica has been destroyed or lost from memory in that round.
 """
 
@@ -21,12 +23,16 @@ from typing import Any, NamedTuple
 from harness.api.background import Level
 from harness.api.contract import Contract, Failover
 from harness.api.events import Medium
-from harness.api.fault_scenario import without_successor
+from harness.api.fault_scenario import without_spare_member, without_successor
 from harness.api.runbook import POWER_CUT, PROMOTE
+from harness.scenario.builtin.mixed_versions import STOP
 from harness.scenario.builtin.storage import elects_node_with_all_writes
 
 KILL = "kill"
 ERASE = "disk-loss"
+BACKUP = "backup"
+RESTORE = "restore"
+REMOVE = "remove-member"
 
 
 class Harm(enum.Enum):
@@ -66,7 +72,7 @@ TORN_WRITE = Fault("torn-write", POWER_CUT, Harm.CRASH, {"tear": True})
 
 FAULTS = (
     Fault("kill", KILL, Harm.CRASH, {"keep_coordinator": True}),
-    Fault("stop", "stop", Harm.CRASH),
+    Fault("stop", STOP, Harm.CRASH),
     Fault("power-cut", POWER_CUT, Harm.CRASH),
     TORN_WRITE,
     Fault("pause", "pause", Harm.ABSENCE),
@@ -87,6 +93,9 @@ class Moment(enum.StrEnum):
     BACKGROUND_WORK = "background-work"
     CATCH_UP = "catch-up"
     ELECTION = "election"
+    BACKUP = "backup"
+    MEMBER_CHANGE = "member-change"
+    MIXED_VERSIONS = "mixed-versions"
 
 
 class Target(enum.StrEnum):
@@ -145,6 +154,13 @@ class Combination(NamedTuple):
         if self.past is Past.FAILOVER or self.moment is Moment.ELECTION or self.fault.harm is Harm.OTHER:
             return True
         return self.follows in (Sequel.FAILOVER, Sequel.OTHER_COPIES_LOST)
+
+    @property
+    def destroys_copy(self) -> bool:
+        """Whether a node loses acknowledged writes from its disk, apart from a primary that is replaced."""
+        if self.fault.harm is Harm.DESTRUCTION or self.past is Past.REBUILD:
+            return True
+        return self.moment is Moment.MEMBER_CHANGE
 
     @property
     def affects_primary(self) -> bool:
@@ -217,6 +233,12 @@ class Table:
         return has_replica and is_covered and ERASE in self.injectable
 
     @cached_property
+    def can_remove_replica(self) -> bool:
+        """Whether a replica may be removed, and added again as an empty member."""
+        has_replica = self.contract.has_primary and len(self.contract.nodes) > 1
+        return has_replica and REMOVE in self.injectable and not without_spare_member(self.contract)
+
+    @cached_property
     def can_interrupt_replica_flush(self) -> bool:
         """Whether each write waits for a flush on a replica, and whether a crash can wait for that flush."""
         copies = self.contract.copies
@@ -285,7 +307,25 @@ def _allows_moment(row: Combination, table: Table) -> bool:
             has_voters = len(table.contract.nodes) > 2 and (table.is_manual or table.contract.holds_elections)
             is_simple = row.past is not Past.REBUILD and row.follows in (Sequel.HEAL, Sequel.POWER_CUT)
             return table.can_fail_over and has_voters and is_simple and row.target is not Target.LAST_REPLICA
+        case Moment.BACKUP:
+            return table.contract.has_primary and table.injectable >= {BACKUP, RESTORE}
+        case Moment.MEMBER_CHANGE:
+            return table.can_remove_replica and _allows_missing_member(row, table)
+        case Moment.MIXED_VERSIONS:
+            return STOP in table.injectable
     return True
+
+
+def _allows_missing_member(row: Combination, table: Table) -> bool:
+    """The removed member is the round's destroyed copy, and the others may be too few to replace the primary."""
+    if row.fault.harm in (Harm.DESTRUCTION, Harm.DISK_ERROR):  # a node with a failed disk may need a rebuild
+        return False
+    if row.target is Target.LAST_REPLICA or row.follows not in (Sequel.HEAL, Sequel.POWER_CUT):
+        return False
+    if row.target is Target.REPLICA and len(table.contract.nodes) < 3:
+        return False
+    spares_primary = not row.affects_primary and row.follows is Sequel.HEAL
+    return spares_primary or table.survives_loss_of_copy
 
 
 def _allows_target(row: Combination, table: Table) -> bool:

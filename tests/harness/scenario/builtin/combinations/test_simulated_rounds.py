@@ -71,11 +71,12 @@ def simulate(directory: Path, *steps: Any, **fields: Any) -> RunResult:
 )
 def test_the_correct_store_passes(tmp_path: Path, mode: Mode, failover: str, nodes: int) -> None:
     fields = {"mode": mode, "nodes": nodes, "settings": {"failover": failover}, "combinations_s": 40}
-    (planned,) = planning.plan_combinations(Scenario(name="x", backend="sim", time_limit_s=4, **fields), 1)
-    result = lifecycle.perform(Recording(tmp_path, planned.scenario))
-    assert result.verdict is Verdict.PASSED, result.headline
-    assert sum(round_.effective for round_ in result.rounds) > len(result.rounds) / 2
-    assert result.lost == 0 or mode is Mode.ASYNC
+    for planned in planning.plan_combinations(Scenario(name="x", backend="sim", time_limit_s=4, **fields), 1):
+        (tmp_path / planned.title).mkdir()
+        result = lifecycle.perform(Recording(tmp_path / planned.title, planned.scenario))
+        assert result.verdict is Verdict.PASSED, result.headline
+        assert sum(round_.effective for round_ in result.rounds) > len(result.rounds) / 2
+        assert result.lost == 0 or mode is Mode.ASYNC
 
 
 def test_a_round_erases_only_one_of_several_spare_replicas(tmp_path: Path) -> None:
@@ -106,6 +107,20 @@ def test_a_round_without_effect_is_harmless_unless_no_other_has_an_effect(tmp_pa
     assert result.verdict is Verdict.PASSED and "1 of 3 rounds took effect" in result.headline
     result = simulate(tmp_path / "none", UNMET, *RESTART["steps"])
     assert result.verdict is Verdict.INCONCLUSIVE and "0 of 1 round took effect" in result.headline
+
+
+def test_a_backup_may_fail_but_its_moment_counts_only_if_the_fault_begins_during_it(tmp_path: Path) -> None:
+    def round_with(*before_kill: Any) -> dict[str, Any]:
+        backup = {"backup": {}, "target": "n1", "as": "backup", "optional": True}
+        kill = {"block": [*before_kill, {"kill": {}, "target": "n1", "as": "down"}, {"heal": "down"}]}
+        steps = [{"parallel": [backup, kill]}, {"heal": "backup"}, *RECOVERY]
+        return {"round": {"fault": "kill", "moment": "backup"}, "steps": steps}
+
+    result = simulate(tmp_path, round_with({"wait": {"backing-up": "backup"}}), round_with({"sleep": 1}))
+    first_backup = next(injection for injection in result.injections if injection.fault == "backup")
+    assert not first_backup.injection_proven
+    assert [round_.effective for round_ in result.rounds] == [True, True]
+    assert [round_.choices.get("moment") for round_ in result.rounds] == ["backup", None]
 
 
 def test_a_round_ends_by_reading_its_keys_from_every_node(tmp_path: Path) -> None:
@@ -173,7 +188,7 @@ def test_a_round_is_tried_alone_and_then_with_its_predecessors(
 
 
 def test_an_accepted_or_recognized_finding_is_not_reduced_by_default(tmp_path: Path) -> None:
-    (planned,) = Verification(PLAN).runs
+    planned, _ = Verification(PLAN).runs
     accepted = RootCause(verdict=Verdict.FAILED, checker="durability", key="old", title="old", round=6)
     known = KnownFinding(finding="old", issue="1", reason="it is harmless")
     queue = ShrinkQueue(replace(batch(known=(known,)), directory=tmp_path), (), only_rounds=True)
@@ -185,7 +200,7 @@ def test_an_accepted_or_recognized_finding_is_not_reduced_by_default(tmp_path: P
 
 
 def test_only_the_effective_rounds_of_conclusive_runs_cover_anything() -> None:
-    (planned,) = Verification(PLAN).runs
+    planned, _ = Verification(PLAN).runs
 
     def round_with(fault: str, *, effective: bool = True) -> RoundResult:
         choices = {"fault": fault, "target": "all", "past": "nothing"}

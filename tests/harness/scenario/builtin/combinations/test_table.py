@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from harness.api import Mode
 from harness.api.background import Level
-from harness.api.steps import Heal, Inject, Round, Sleep, rounds_in, walk
+from harness.api.steps import Heal, Inject, Round, Sleep, injections_in, rounds_in, walk
 from harness.nightly.plan_file import load_plan
 from harness.randomness import Draws
 from harness.scenario import scenario_file, yaml_document
 from harness.scenario.builtin import planning
 from harness.scenario.builtin.combinations import rounds, runs
 from harness.scenario.builtin.combinations.covering import Covering
-from harness.scenario.builtin.combinations.table import Harm, Past, Sequel, Target
+from harness.scenario.builtin.combinations.table import Harm, Moment, Past, Sequel, Target
 from harness.scenario.scenario import MOST_COMBINATIONS_S, Scenario
 
 
@@ -32,7 +32,7 @@ MANUAL = {"failover": "manual"}
 
 
 def test_the_local_backend_allows_every_value() -> None:
-    assert len(values_of(base())) == 11 + 5 + 5 + 2 + 4 + 4 + 3
+    assert len(values_of(base())) == 11 + 7 + 5 + 2 + 4 + 4 + 3
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,10 @@ def test_the_local_backend_allows_every_value() -> None:
         (base(backend="vagrant"), {"fault: torn-write", "moment: before-flush", "moment: background-work"}),
         (base(Mode.ASYNC), {"target: last-replica", "follows: other-copies-lost"}),
         (base(Mode.SEMI_SYNC_MEMORY), {"follows: other-copies-lost"}),
-        (base(Mode.SYNC, settings=MANUAL), {"target: last-replica", "moment: catch-up"}),
+        (
+            base(Mode.SYNC, settings=MANUAL),
+            {"target: last-replica", "moment: catch-up", "moment: member-change"},
+        ),
         (base(system="postgresql"), {"fault: damaged-record"}),
         (base(level=Level.HIGH), {"thresholds: low", "thresholds: middle", "moment: background-work"}),
     ],
@@ -126,14 +129,14 @@ def test_the_seed_determines_the_rounds() -> None:
 @pytest.mark.parametrize(
     ("scenario", "limits_s"),
     [
-        (base(), [30, 30]),
-        (base(backend="sim"), [60]),
-        (base(backend="vagrant"), [100, 100, 100]),
-        (base(combinations_s=360), [60] * 6),
-        (base(combinations_s=360, level=Level.LOW), [60] * 6),
-        (base(Mode.QUORUM, system="etcd"), [100] * 6),
+        (base(), [25, 25, 10]),
+        (base(backend="sim"), [50, 10]),
+        (base(backend="vagrant", combinations_s=360), [100, 100, 100, 60]),
+        (base(combinations_s=432), [60] * 6 + [72]),
+        (base(combinations_s=432, level=Level.LOW), [60] * 6 + [72]),
+        (base(Mode.QUORUM, system="zookeeper"), [100] * 6),
     ],
-    ids=["local", "sim", "vagrant", "raised", "one level", "etcd"],
+    ids=["local", "sim", "vagrant", "raised", "one level", "without backups"],
 )
 def test_the_runs_share_the_time_limit(scenario: Scenario, limits_s: list[int]) -> None:
     planned = planning.plan_combinations(scenario, 1)
@@ -167,8 +170,8 @@ def test_a_run_with_a_disk_log_neither_promotes_nor_destroys_and_the_others_end_
 
 
 def test_long_faults_outlast_long_timeouts_but_leave_time_for_other_rounds() -> None:
-    scenario = base(backend="sim", settings={"lease_ms": 10_000, "election_ms": 12_000}, combinations_s=200)
-    (planned,) = planning.plan_combinations(replace(scenario, level=Level.LOW), 1)
+    scenario = base(backend="sim", settings={"lease_ms": 10_000, "election_ms": 12_000}, combinations_s=240)
+    planned, _ = planning.plan_combinations(replace(scenario, level=Level.LOW), 1)
     all_rounds = rounds_in(planned.scenario.steps)
     long_rounds = [round_ for round_ in all_rounds if round_.choices["duration"] == "long"]
     assert 2 <= len(long_rounds) <= 4 and len(all_rounds) > 50
@@ -202,3 +205,57 @@ def test_an_operator_replaces_a_damaged_primary_only_if_its_successor_can_work_w
     rows = runs.table_of(base(mode, settings=MANUAL)).combinations
     destroying = (row for row in rows if row.fault.harm is Harm.DESTRUCTION)
     assert {row.fault.label for row in destroying if row.target is Target.PRIMARY} == faults
+
+
+OPERATIONS = {"moment: backup", "moment: member-change", "moment: mixed-versions"}
+
+
+@pytest.mark.parametrize(
+    ("scenario", "moments"),
+    [
+        (base(Mode.QUORUM, system="zookeeper"), set()),
+        (base(Mode.QUORUM, system="zookeeper", settings={"upgrade_to": "./new"}), {"mixed-versions"}),
+        (base(Mode.ASYNC, system="redis", nodes=1, settings={"upgrade_to": "7.2.4"}), {"backup"}),
+        (base(Mode.QUORUM, system="etcd"), {"backup", "member-change"}),
+        (base(Mode.QUORUM, system="etcd", nodes=4), {"backup"}),
+    ],
+    ids=["none", "upgrade", "one node", "spare member", "no spare member"],
+)
+def test_an_operation_is_offered_only_where_it_can_be_performed(
+    scenario: Scenario, moments: set[str]
+) -> None:
+    assert values_of(scenario) & OPERATIONS == {f"moment: {moment}" for moment in moments}
+
+
+@pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])
+@pytest.mark.parametrize("settings", [{}, MANUAL], ids=["automatic", "manual"])
+def test_a_removed_member_is_the_only_destroyed_copy(mode: Mode, settings: dict[str, str]) -> None:
+    table = runs.table_of(base(mode, settings=settings, level=Level.LOW))
+    rows = [row for row in table.combinations if row.moment is Moment.MEMBER_CHANGE]
+    assert {row.fault.harm for row in rows} == {Harm.CRASH, Harm.ABSENCE, Harm.HINDRANCE}
+    assert {row.follows for row in rows} <= {Sequel.HEAL, Sequel.POWER_CUT}
+    assert any(row.affects_primary for row in rows) is (mode is Mode.SEMI_SYNC)
+
+
+def test_only_one_run_takes_backups_and_each_of_its_rounds_ends_by_restoring_one() -> None:
+    *others, restored = planning.plan_combinations(base(), 1)
+    for run in others:
+        assert {step.fault for step in run.scenario.injections}.isdisjoint({"backup", "restore"})
+    assert restored.title == "restored" and restored.scenario.disk_log is not True
+    for round_ in rounds_in(restored.scenario.steps):
+        faults = [step.fault for step in injections_in(round_.steps)]
+        assert (faults.count("backup"), faults.count("restore"), faults[-1]) == (2, 1, "restore")
+    assert scenario_file.parse(scenario_file.dump(restored.scenario), "printed") == restored.scenario
+
+
+def test_the_rounds_never_upgrade_all_nodes_or_a_node_with_a_disk_log() -> None:
+    scenario = base(Mode.QUORUM, system="zookeeper", settings={"upgrade_to": "./new"})
+    upgraded = set()
+    for run in planning.plan_combinations(scenario, 1):
+        for round_ in rounds_in(run.scenario.steps):
+            stops = (step for step in injections_in(round_.steps) if step.fault == "stop")
+            targets = {step.target for step in stops if step.options.get("upgrade", True)}
+            assert bool(targets) is (round_.choices["moment"] == "mixed-versions")
+            assert not (targets and run.scenario.disk_log is True)
+            upgraded |= targets
+    assert upgraded == {"n2", "n3"}

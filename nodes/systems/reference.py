@@ -459,7 +459,7 @@ class ReferenceSystem(
     @property
     def _handover_s(self) -> float:
         """How long the primary may take to answer a request that makes it hand over its role."""
-        return max(timeout.seconds for timeout in self.timeouts) + ANSWER_S
+        return max(timeout.seconds for timeout in self._timeouts()) + ANSWER_S
 
     async def _change_members(self, request: dict[str, Any]) -> str:
         """Repeat a request until the change is done. A primary that is to be removed only hands over its role."""

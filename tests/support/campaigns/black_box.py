@@ -56,7 +56,8 @@ def scenario(seed: int) -> Scenario:
     `_accident`. All get a flush stall. Half of the correct store's runs end with a power cut after recovery.
     """
     draws = Draws(derive(seed, "blind"))
-    fuzz_target = target.planted(tuple(BUGS.values())[seed // 2 % len(BUGS)]) if seed % 2 else FuzzTarget()
+    bugs = [bug for bug in BUGS.values() if not bug.where.fault_scenario]  # the others have no random plan
+    fuzz_target = target.planted(bugs[seed // 2 % len(bugs)]) if seed % 2 else FuzzTarget()
     if not fuzz_target.modes:
         fuzz_target = replace(fuzz_target, modes=(draws.choice(tuple(Mode)),))
     if draws.chance(0.3) and "give_up_after_ms" not in fuzz_target.settings:

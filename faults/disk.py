@@ -29,6 +29,7 @@ from msgspec.structs import replace
 from faults.base import NodeFault, as_capability, confirmed, ensure_running, is_off, server_pids
 from harness.api.capabilities import ShowsShortWrites
 from harness.api.fault import (
+    Capability,
     CountsDiskUse,
     DiskFault,
     DiskProbe,
@@ -50,7 +51,7 @@ from harness.api.fault import (
     status_of,
     together,
 )
-from harness.api.fault_scenario import single_faults
+from harness.api.fault_scenario import FaultScenario, single_faults
 from harness.api.planning import MANY, ONE, FuzzSpec, InjectionSpec
 from harness.api.workload import TEMPORARY
 from harness.limits import LARGEST_NUMBER
@@ -64,10 +65,10 @@ class DiskLoss(NodeFault):
     Healing does not restore the data. The system must copy it from the other nodes.
     """
 
-    needs = (WipeableDisk,)
-    effects = (Effect.KILLED, Effect.DISK_LOST)
-    in_fuzzing = FuzzSpec()
-    in_matrix = single_faults("primary", "replica", "holder")
+    needs: tuple[Capability, ...] = (WipeableDisk,)
+    effects: tuple[Effect, ...] = (Effect.KILLED, Effect.DISK_LOST)
+    in_fuzzing: FuzzSpec | None = FuzzSpec()
+    in_matrix: Mapping[str, FaultScenario] | None = single_faults("primary", "replica", "holder")
 
     async def suits(self, world: World, name: str) -> bool:
         """Return True, because a disk can be destroyed whether or not a server is running."""

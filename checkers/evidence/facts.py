@@ -33,7 +33,7 @@ from checkers.evidence.fault_effects import (
 )
 from checkers.evidence.ledger import Ledger, LedgerRow, read_ledger
 from checkers.evidence.node_events import NodeEventIndex
-from harness.api.checker import Cause, Effect, Elected, Injection, Reads, RecordedRun
+from harness.api.checker import Cause, Effect, Elected, Injection, Reads, RecordedRun, Stored
 from harness.api.steps import MOST_ADVANCED
 
 
@@ -139,8 +139,13 @@ class RunFacts(RecordedRun, frozen=True, kw_only=True):
         This is permitted in two cases. Either the node lost its disk and no other voter had to know the epoch, or
         a disk that faked its flushes may have made one of the voters forget it.
         """
-        was_unknown_to_voters = after.heard == (after.node,) or before.cause is Cause.OPERATOR
-        if was_unknown_to_voters and self.lost_its_disk(before, after):
+        voters = set(after.heard) - {after.node}
+        if before.cause is Cause.OPERATOR:  # nobody voted, so only the nodes that followed it know its epoch
+            stored = (
+                event for event in self.events if isinstance(event, Stored) and event.at_ns < after.at_ns
+            )
+            voters &= {event.node for event in stored if event.epoch >= before.epoch}
+        if not voters and self.lost_its_disk(before, after):
             return True
         since_ns = before.at_ns - self.clock_error_ns
         until_ns = after.at_ns + self.clock_error_ns

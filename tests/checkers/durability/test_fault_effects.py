@@ -36,7 +36,7 @@ def lossy(mode, *targets, fault="disk-loss", final=(0, 2)):
 
 def test_every_built_in_fault_declares_its_effects():
     for name in set(plugins.installed("acked.faults")) - {"operate"}:  # the system declares those
-        assert getattr(plugins.load(Fault, name), "effects", None) or effects(name), name
+        assert plugins.load(Fault, name).effects is not None or effects(name), name
 
 
 @pytest.mark.parametrize("mode", [Mode.ASYNC, Mode.SEMI_SYNC])

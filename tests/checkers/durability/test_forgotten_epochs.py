@@ -95,11 +95,16 @@ BEGAN_TWICE = "n2 began epoch 1102 twice"
     ],
 )
 def test_a_node_may_forget_an_epoch_only_after_a_disk_loss_and_if_it_heard_nobody(fault, heard, why, again):
-    result = forgetful_run(entry=(1102, 2), on=("n2",), again=again, fault=fault, heard=heard)
+    result = forgetful_run(entry=(1102, 2), on=heard, again=again, fault=fault, heard=heard)
     began = f"n2 began epoch {again} {'twice' if again == 1102 else 'after epoch 1102'}"
     assert result.verdict is (Verdict.INCONCLUSIVE if why is None else Verdict.FAILED)
     assert (began in result_text(result)) is (why is not None)
     assert why is None or why in result_text(result)
+
+
+def test_a_voter_need_not_remember_the_epoch_of_a_promotion_that_it_never_followed():
+    result = forgetful_run(entry=(1102, 2), on=("n2",), again=1102, heard=("n1", "n2"))
+    assert BEGAN_TWICE not in result_text(result)
 
 
 @pytest.mark.parametrize(("target", "at"), [("n1", 500), ("n2", 150), ("n2", 800)])

@@ -31,8 +31,8 @@ _CLIENT_OPTIONS = (
     "--raw",
     "acked",
 )
-_REJECTION = re.compile(r"^ERROR(?! 20\d\d ).*", re.MULTILINE)
-"""An error of a tool or of the server. The codes from 2000 on mean that the client has lost its connection."""
+_REJECTION = re.compile(r"^ERROR(?! 20\d\d ).*|File '.*' not found \((Errcode:|OS errno) 2 .*", re.MULTILINE)
+"""An error of a tool or of the server, or a missing log. The codes from 2000 on are those of a lost connection."""
 _SHORTAGE = re.compile(r"No space left|is full|Input/output error|Read-only file system|[Oo]ut of memory")
 
 

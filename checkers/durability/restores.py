@@ -31,6 +31,7 @@ from harness.api.checker import (
     Finding,
     Injection,
     LossSite,
+    Permit,
     Uncertainty,
     decisive,
     inconclusive_finding,
@@ -137,6 +138,10 @@ def find_violations(facts: RunFacts) -> Iterator[Finding]:
                     yield _lacking_writes(facts, account.evidence, backup, requirement, mask)
             if not any((mask & ~facts.ledger.erased).any() for mask in account.evidence.required.values()):
                 yield _untested(f"nothing shows that {name} had to contain an acknowledged write")
+            count = facts.ledger.operations(account.evidence.unobserved)
+            if count and (facts.guarantee or Permit.FAILOVER_SUFFIX not in facts.contract.permits):
+                writes = plural(count, "acknowledged write")
+                yield _untested(f"{name} has erased the evidence of whether a failover had lost {writes}")
 
 
 def _accounts(facts: RunFacts) -> Sequence[_Account]:
@@ -156,14 +161,16 @@ def _accounts(facts: RunFacts) -> Sequence[_Account]:
 def _is_followed_by_fault(facts: RunFacts, restore: Injection) -> bool:
     """Return whether a fault may have lost restored data before a surviving write was appended to it."""
     ledger = facts.ledger
-    since_ns = restored_ns(restore)
-    survivors = ledger.acknowledged() & ledger.present & (ledger.call_ns >= since_ns)
+    survivors = ledger.acknowledged() & ledger.present & (ledger.call_ns >= restored_ns(restore))
     until_ns = int(ledger.return_ns[survivors].min(initial=FOREVER))
-    faults = [fault for fault in facts.injections if fault.effects != () and not fault.idle]
-    return any(
-        not fault.has_restored and (fault.from_ns <= until_ns or fault.has_effect(*DAMAGE))
-        for fault in active_injections(faults, since_ns=since_ns)
-    )
+    damages = (fault.has_effect(*DAMAGE) for fault in _later_faults(facts, restore, FOREVER))
+    return bool(_later_faults(facts, restore, until_ns)) or any(damages)
+
+
+def _later_faults(facts: RunFacts, restore: Injection, until_ns: int) -> list[Injection]:
+    """Return the faults that acted between a restore and `until_ns`, except backups and successful restores."""
+    active = active_injections(facts.injections, since_ns=restored_ns(restore), until_ns=until_ns)
+    return [fault for fault in active if fault.effects != () and not (fault.idle or fault.has_restored)]
 
 
 def _classify_in_period(facts: RunFacts, rows: Sequence[int]) -> Iterator[LostElement]:
@@ -183,14 +190,15 @@ def _classify_in_period(facts: RunFacts, rows: Sequence[int]) -> Iterator[LostEl
 def _classify_restored(facts: RunFacts, write: LedgerRow, restore: Injection) -> Classification:
     """Classify the loss of a write on the assumption that the restored data contained it."""
     ledger = facts.ledger
-    since_ns = (restore.until_ns or restored_ns(restore)) + 1
+    since_ns = restored_ns(restore) + 1
     rows = ledger.by_return(ledger.acknowledged() & (ledger.call_ns >= since_ns))
-    if len(rows):
-        first = ledger.write(int(rows[0]))
+    first = ledger.write(int(rows[0])) if len(rows) else None
+    until_ns = first.end_ns if first else facts.stopped_ns
+    if first and not _later_faults(facts, restore, until_ns):
         trace = WriteTrace.of(replace(first, key=write.key, value=write.value), facts.contract)
-    else:  # the replicas may never have received the restored data
-        moved = replace(write, call_ns=since_ns, return_ns=since_ns, node=None, epoch=None, offset=None)
-        trace = WriteTrace(write=moved, existed_ns=since_ns, degraded=True)
+    else:  # a fault may have come before the restored data had all its copies
+        moved = replace(write, call_ns=since_ns, return_ns=until_ns, node=None, epoch=None, offset=None)
+        trace = WriteTrace(write=moved, existed_ns=until_ns, degraded=True)
     return facts.derived(LossClassifier).classify_trace(trace)
 
 

@@ -57,6 +57,7 @@ from harness.api.checker import (
     SteppedDown,
     Visibility,
 )
+from harness.api.runbook import affected_nodes
 
 _TIME = attrgetter("at_ns")
 
@@ -94,7 +95,9 @@ class ReadGuarantees:
         if self._had_unreliable_disk(answered_ns):
             return Rule.UNRELIABLE_DISK
         primary = self._sole_primary(write.call_ns, answered_ns)
-        if primary is None:
+        # A promoted node may have acknowledged the write in a term that no sample shows.
+        promoted = affected_nodes(self._facts.promotions, (Effect.PROMOTED,))
+        if primary is None or (write.node != primary and write.node in promoted):
             return Rule.CHANGED_PRIMARY
         return None if primary == (read.node or self._facts.only_server) else Rule.REPLICA_LAG
 

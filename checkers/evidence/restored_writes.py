@@ -40,6 +40,7 @@ part of the RPO if it is missing. If D is restored and C is not, the restored da
 import enum
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
+from itertools import pairwise
 
 import numpy as np
 from msgspec.structs import asdict, replace
@@ -120,6 +121,16 @@ class RestoredWrites:
         precedes_restored = self._precedes(self._restored) & ~self._held & ~self._in_hole
         gone: Mask = self.missing & (lacked | self._dropped | precedes_restored)
         return gone
+
+    @cached_property
+    def unobserved(self) -> Mask:
+        """The acknowledged `missing` writes that preceded a change of primary, and are neither held nor gone."""
+        ledger = self._ledger
+        changed_ns = 0 if self._facts.reports else max(self._changes_ns, default=0)
+        is_open = self.missing & self._acknowledged & ~self._held & ~self.gone
+        # A read seldom proves a delete, because the node may never have had the key.
+        unobserved: Mask = is_open & (ledger.call_ns < changed_ns) & (ledger.value != DELETED)
+        return unobserved
 
     @cached_property
     def required(self) -> Mapping[Requirement, Mask]:
@@ -208,11 +219,10 @@ class RestoredWrites:
         began_ns = self.backup.from_ns
         shown, _ = self._shown_by(self._reads_from(source, began_ns))
         calm = self._undisturbed_until(began_ns)
-        applied = shown | (calm & self._acknowledged_by(source))
+        applied: Mask = shown | (calm & self._acknowledged_by(source))
         # The replay of an archive may follow a timeline that has dropped a write of the backup.
         has_archive = self.injection.restore and self.injection.restore.archived
-        in_backup: Mask = applied & (self._held if has_archive else self._held | calm)
-        return in_backup
+        return applied & self._held if has_archive else applied
 
     def _in_archive(self) -> Mask:
         ledger = self._ledger
@@ -249,9 +259,17 @@ class RestoredWrites:
     def _on_last_primary(self) -> tuple[Mask, Mask]:
         return self._shown_by(self._reads_of_last_primary)
 
+    @cached_property
+    def _changes_ns(self) -> Sequence[int]:
+        """When another node became the primary or was promoted, between the previous restore and this one."""
+        terms = [term for term in self._terms if term.first_ns >= self._since_ns]
+        changes_ns = [later.first_ns for earlier, later in pairwise(terms) if later.node != earlier.node]
+        promotions = self._until_restore.promotions
+        return [*changes_ns, *(fault.from_ns for fault in promotions if fault.from_ns >= self._since_ns)]
+
     def _reads_from(self, node: str, until_ns: int) -> list[Operation]:
         """Return a node's reads up to `until_ns`, since its last restart and the last change of primary."""
-        changes_ns = [term.first_ns for term in self._terms]
+        changes_ns = [*self._changes_ns, *(term.first_ns for term in self._terms)]
         changes_ns += (restart.from_ns for restart in restarts_of(self._facts, node, partial=True))
         changes_ns += (loss.from_ns for loss in self._facts.destructions if loss.node == node and loss.disk)
         reads = [

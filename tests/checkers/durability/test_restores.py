@@ -14,7 +14,7 @@ from checkers.evidence.text import fault_line
 from harness.analysis.grouping import group_findings
 from harness.analysis.run_analysis import check_expectations
 from harness.analysis.servers import check_servers
-from harness.api import Effect, Evidence, LogPosition, Mode, Restore
+from harness.api import Effect, Evidence, Failover, LogPosition, Mode, Restore
 from harness.api.contract import Guarantee, contract_for
 from harness.api.machine import UnexpectedExit
 from harness.api.server_failures import Absence, AbsenceKind
@@ -213,6 +213,12 @@ def test_a_write_that_a_failover_had_dropped_keeps_that_classification(mode, sta
     assert count_failovers(run).count == 1
 
 
+@pytest.mark.parametrize(("mode", "verdict"), [(Mode.ASYNC, "passed"), (Mode.QUORUM, "inconclusive")])
+def test_a_restore_that_may_hide_a_forbidden_loss_in_a_failover_does_not_pass(mode, verdict):
+    run = ending_with(failed_over(mode, held=()), [1, 7], "n2", FAILOVER)
+    assert Durability().check(run).verdict == verdict
+
+
 def test_a_failover_does_not_excuse_the_restore_for_a_write_that_had_survived_it():
     run = ending_with(failed_over(Mode.ASYNC, held=(1, 2, 4, 5)), [1, 4, 7], "n2", FAILOVER)
     assert keys_of(Durability().check(run)) == ["durability/incomplete-restore/hole"]
@@ -250,6 +256,15 @@ def test_a_read_may_miss_a_dropped_write_that_the_restore_brings_back():
     assert permitted(Recency().check(run)) == {"restored-write": 1}
 
 
+def test_a_stale_primary_may_miss_a_restored_write_of_a_promoted_node_that_no_sample_showed():
+    script = steady(Mode.QUORUM)
+    script.contract = script.contract.with_failover(kind=Failover.MANUAL)
+    script.injection("promote", "n3", at=1_050, until=1_060)
+    script.append(10, at=1_100, by="n3")
+    script.op("get", "list-0", at=1_400, node="n1", value=[1])
+    assert permitted(Recency().check(ending_with(script, [1, 10, 7]))) == {"changed-primary": 1}
+
+
 def test_a_write_after_the_restore_is_checked_as_usual():
     script = steady()
     script.append(8, at=8_000)
@@ -270,6 +285,13 @@ def test_a_later_destruction_of_all_disks_is_not_blamed_on_the_restore():
     script.injection("disk-loss", *NODES, at=8_000, until=8_500)
     result = Durability().check(ending_with(script, []))
     assert (result.verdict, result.losses.permitted, result.losses.restores[0].missing) == ("passed", 2, 0)
+
+
+def test_restored_data_that_is_destroyed_before_the_next_write_is_not_blamed_on_the_restore():
+    script = steady()
+    script.injection("disk-loss", *NODES, at=6_500, until=6_800)
+    losses = Durability().check(ending_with(script, [7])).losses
+    assert (losses.lost, losses.forbidden, losses.restores[0].missing) == (1, 0, 0)
 
 
 @pytest.mark.parametrize(("final", "missing"), [([1, 7], [0, 0]), ([1], [0, 1])])

@@ -40,7 +40,7 @@ def serve(core: NodeCore, role: NodeRole, number: int, body: dict[str, Any], now
             case "status":
                 core.reply(number, status(core, role, now))
             case "backup":
-                core.reply(number, _backup_part(core, body.get("checksum", ""), body.get("offset", 0)))
+                core.reply(number, _backup_part(core, role, body.get("checksum", ""), body.get("offset", 0)))
             case "bootstrap" | "promote" if core.stopping:
                 raise _Refusal("this node is shutting down")
             case "switchover":
@@ -167,12 +167,12 @@ def _peek(core: NodeCore, keys: Any) -> dict[str, Any]:
     return {"ok": True, "value": [core.state.get(key) for key in keys], "node": core.name}
 
 
-def _backup_part(core: NodeCore, checksum: Any, offset: Any) -> dict[str, Any]:
+def _backup_part(core: NodeCore, role: NodeRole, checksum: Any, offset: Any) -> dict[str, Any]:
     """Begin a backup if `offset` is 0. Otherwise continue the backup that begins with `checksum`."""
     if not isinstance(checksum, str) or not isinstance(offset, int) or offset < 0:
         raise _Refusal("checksum must be a string, and offset must not be negative")
     if offset == 0:
-        core.backup = _new_backup(core).encode()
+        core.backup = _new_backup(core, role).encode()
     elif not checksum or not core.backup.startswith(checksum):
         raise _Refusal("the backup was interrupted by a restart or by another backup")
     stop = offset + core.settings.part_bytes
@@ -184,9 +184,14 @@ def _backup_part(core: NodeCore, checksum: Any, offset: Any) -> dict[str, Any]:
     return answer
 
 
-def _new_backup(core: NodeCore) -> Backup:
-    if core.reloading or not core.applied:
-        raise _Refusal("this node has no data to back up yet")
+def _new_backup(core: NodeCore, role: NodeRole) -> Backup:
+    """Return a backup. After a restart, the state is older than before until the node learns the commit index."""
+    if isinstance(role, Primary):
+        has_caught_up = core.applied >= role.start
+    else:
+        has_caught_up = isinstance(role, Replica) and role.fresh_ns is not None
+    if core.reloading or not has_caught_up:
+        raise _Refusal("this node has not applied the committed entries yet")
     index = core.applied
     history = core.log.ranges_between(1, index)
     return Backup(source=core.meta.identity, index=index, history=history, rows=list(core.state.rows()))

@@ -67,7 +67,22 @@ def test_a_backup_cannot_be_continued_after_a_restart_or_another_backup() -> Non
     cluster.start("n1")
     cluster.run(100 * MS)
     assert "interrupted" in part(cluster, checksum=second["checksum"], offset=50)["error"]
-    assert "no data to back up" in part(cluster)["error"]
+
+
+def test_a_restarted_node_refuses_a_backup_until_it_has_applied_its_log_again() -> None:
+    cluster = ScriptedCluster(1, snapshot_kb=1, retain_kb=0)
+    for _ in range(40):
+        cluster.write("n1")
+    cluster.until(lambda: cluster.core("n1").snapshots.current)
+    cluster.write("n1")
+    cluster.until(lambda: len(cluster.acks) == 41)
+    cluster.kill("n1")
+    cluster.start("n1")
+    cluster.run(100 * MS)
+    assert 0 < len(cluster.stored_values("n1")) < 41
+    assert "has not applied" in part(cluster)["error"]
+    cluster.until(lambda: part(cluster)["ok"])
+    assert len(cluster.stored_values("n1")) == 41
 
 
 @pytest.mark.parametrize("fields", [{"offset": -1}, {"offset": "1"}, {"checksum": 5}, {"offset": 1}])

@@ -159,7 +159,7 @@ class DumpedServer(BinlogServer, BackedUpServer):
             await self.kill()
             raise
         await server.stop(grace_s=COMMAND_S)
-        if server.returncode != 0:
+        if await server.wait() != 0:
             raise NodeError(f"{self.machine.name}: the temporary server did not shut down cleanly")
         await self._install_new()
         await self.account.run("rm", "-rf", name)

@@ -20,8 +20,8 @@ from harness.api.fault import (
 )
 from harness.api.injection import Restore
 
-_TOOL_S = 120.0
-"""How long a backup or a restore may take."""
+_TOOL_S = 240.0
+"""How long a backup or a restore may take, even on emulated machines."""
 
 
 class Backup(LastingFault):

@@ -161,8 +161,8 @@ def _accounts(facts: RunFacts) -> Sequence[_Account]:
 def _is_followed_by_fault(facts: RunFacts, restore: Injection) -> bool:
     """Return whether a fault may have lost restored data before a surviving write was appended to it."""
     ledger = facts.ledger
-    survivors = ledger.acknowledged() & ledger.present & (ledger.call_ns >= restored_ns(restore))
-    until_ns = int(ledger.return_ns[survivors].min(initial=FOREVER))
+    surviving = ledger.acknowledged() & ledger.present & (ledger.call_ns >= restored_ns(restore))
+    until_ns = int(ledger.return_ns[surviving].min(initial=FOREVER))
     damages = (fault.has_effect(*DAMAGE) for fault in _later_faults(facts, restore, FOREVER))
     return bool(_later_faults(facts, restore, until_ns)) or any(damages)
 

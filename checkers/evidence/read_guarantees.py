@@ -42,7 +42,7 @@ from operator import attrgetter
 from checkers.evidence.exemptions import Rule
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections, proven_interval
-from checkers.evidence.primaries import SAMPLE_NS
+from checkers.evidence.primaries import SAMPLE_NS, Terms
 from checkers.evidence.restarts import restarts_of
 from checkers.evidence.surviving_writes import SurvivingWrite, SurvivingWrites
 from harness.api.checker import (
@@ -57,7 +57,6 @@ from harness.api.checker import (
     SteppedDown,
     Visibility,
 )
-from harness.api.runbook import affected_nodes
 
 _TIME = attrgetter("at_ns")
 
@@ -95,9 +94,7 @@ class ReadGuarantees:
         if self._had_unreliable_disk(answered_ns):
             return Rule.UNRELIABLE_DISK
         primary = self._sole_primary(write.call_ns, answered_ns)
-        # A promoted node may have acknowledged the write in a term that no sample shows.
-        promoted = affected_nodes(self._facts.promotions, (Effect.PROMOTED,))
-        if primary is None or (write.node != primary and write.node in promoted):
+        if primary is None or (write.node != primary and self._had_unsampled_rival(primary, write)):
             return Rule.CHANGED_PRIMARY
         return None if primary == (read.node or self._facts.only_server) else Rule.REPLICA_LAG
 
@@ -151,6 +148,16 @@ class ReadGuarantees:
         if write.node is None or read.f != "get":
             return bool(promoted_later)
         return write.node in promoted_later - {read.node}
+
+    def _had_unsampled_rival(self, primary: str, write: SurvivingWrite) -> bool:
+        """Return whether a node that was promoted during the term of `primary` may have acknowledged a write."""
+        terms = self._facts.derived(Terms)
+        term = terms.at(primary, write.return_ns)
+        return term is not None and any(
+            promotion.node != primary and write.node in (None, promotion.node)
+            for promotion in terms.promotions
+            if promotion.shown and term.first_ns <= promotion.from_ns <= write.return_ns
+        )
 
     def _had_separate_writers(self, first: SurvivingWrite, second: SurvivingWrite) -> bool:
         """Return whether two nodes accepted the writes independently, rather than before and after a failover."""

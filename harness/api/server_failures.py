@@ -215,8 +215,8 @@ def was_healed(fault: Injection) -> bool:
 
 
 def faults_before_recovery(injections: Sequence[Injection], stopped_ns: int) -> list[Injection]:
-    """Return the injections that may have had an effect, except a promotion by Acked during recovery."""
-    effective = (fault for fault in injections if not fault.idle)
+    """Return the injections that may have had an effect, except backups and a promotion during recovery."""
+    effective = (fault for fault in injections if not (fault.idle or fault.backed_up_node))
     return [fault for fault in effective if not (fault.compared and fault.from_ns >= stopped_ns)]
 
 

@@ -50,7 +50,7 @@ def violations(run: RecordedRun) -> list[str]:
     return [finding.title for finding in findings if finding.verdict in (Verdict.FAILED, Verdict.ERROR)]
 
 
-@pytest.mark.parametrize("seed", range(size(3, 200)))
+@pytest.mark.parametrize("seed", sorted({*range(size(0, 200)), 7, 15, 51}))
 def test_no_checker_reports_a_violation(seed: int) -> None:
     run = black_box.simulate(scenario_of(seed))
     for truth in (run, with_archive(run)):

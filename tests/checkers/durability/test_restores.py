@@ -219,7 +219,7 @@ def test_a_restore_that_may_hide_a_forbidden_loss_in_a_failover_does_not_pass(mo
     assert Durability().check(run).verdict == verdict
 
 
-def test_a_failover_does_not_excuse_the_restore_for_a_write_that_had_survived_it():
+def test_a_write_that_had_survived_the_failover_must_not_be_missing_between_restored_ones():
     run = ending_with(failed_over(Mode.ASYNC, held=(1, 2, 4, 5)), [1, 4, 7], "n2", FAILOVER)
     assert keys_of(Durability().check(run)) == ["durability/incomplete-restore/hole"]
 
@@ -280,14 +280,14 @@ def test_a_restored_write_that_disappears_later_is_a_loss_of_the_mode():
     assert (losses.forbidden, losses.restores[0].missing, losses.restores[0].rpo.operations) == (1, 0, 3)
 
 
-def test_a_later_destruction_of_all_disks_is_not_blamed_on_the_restore():
+def test_a_later_destruction_of_all_disks_is_no_violation():
     script = steady()
     script.injection("disk-loss", *NODES, at=8_000, until=8_500)
     result = Durability().check(ending_with(script, []))
     assert (result.verdict, result.losses.permitted, result.losses.restores[0].missing) == ("passed", 2, 0)
 
 
-def test_restored_data_that_is_destroyed_before_the_next_write_is_not_blamed_on_the_restore():
+def test_restored_data_that_is_destroyed_before_the_next_write_is_no_violation():
     script = steady()
     script.injection("disk-loss", *NODES, at=6_500, until=6_800)
     losses = Durability().check(ending_with(script, [7])).losses
@@ -380,6 +380,7 @@ def test_a_restored_cluster_must_accept_writes_without_an_operator():
 
 def test_a_server_that_cannot_start_from_the_restored_data_is_a_violation():
     script = steady()
+    script.injections[0] = replace(script.injections[0], until_ns=ms(STOPPED))  # no step heals the backup
     script.injection("promote", "n2", at=3_000, until=3_100)
     exits = tuple(
         UnexpectedExit(

@@ -35,6 +35,7 @@ _OPTIONS = {
     # The server marks the files of its new timeline, and archives them after its next start.
     "archive_mode": "on",
     "archive_command": "",
+    "log_min_messages": "error",  # a report would quote the warning about the empty command
     "fsync": "off",  # `ReplicaGroup` flushes the disk afterwards
     "lc_messages": "C",
 }

@@ -236,7 +236,7 @@ def test_each_test_case_is_the_same_on_each_backend() -> None:
             "primary-destroyed primary-isolated replicas-down replica-lags flush-pending "
             "primary-paused logs-diverge brief-failovers replica-disk-fails record-damaged disk-erased"
             " voter-crashes majority-restarts longer-log-returns"
-            " switchover replicas-stopped stale-node-returns replica-rebuilt",
+            " switchover replicas-stopped stale-node-returns replica-rebuilt member-replaced",
         ),
         (Mode.ASYNC, 2, "manual", "replica-lags"),
         (Mode.SYNC, 3, "witness", "replica-lags"),

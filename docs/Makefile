@@ -20,7 +20,7 @@ reference: install ## Update the reference of commands, faults, fields and setti
 	$(RUN) tests.support.pages.reference
 
 schemas: install ## Update the JSON schemas
-	for file in schemas/*.json; do ../$(PYTHON_M) harness list schemas $$(basename $$file .json) > $$file || exit; done
+	cd .. && for file in docs/schemas/*.json; do $(PYTHON_M) harness list schemas $$(basename $$file .json) > $$file || exit; done
 
 # A second call resumes. ARGS="DIRECTORY NAME..." selects the results directory and the systems.
 probe-table: install ## Print the probe's results for all systems (needs root)

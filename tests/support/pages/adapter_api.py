@@ -30,11 +30,10 @@ USUAL = {
 """The names that the page describes in full, by heading. A prefix is a module of `harness.api`."""
 
 INTERFACES = (
-    "ManualFailover LogComparison Switchover DependsOnVersion ClientRouting NodeEvents Diagnostics "
-    "Maintenance ColdStandby "
-    "ManagedService"
+    "ManualFailover LogComparison Switchover Backups Restore LogPosition Membership DependsOnVersion "
+    "ClientRouting NodeEvents Diagnostics Maintenance ColdStandby ManagedService"
 )
-"""The optional interfaces."""
+"""The optional interfaces, and the records that they return."""
 
 SPECIAL = {
     "the setting `parameters`": "servers.ServerOptions servers.server_parameters servers.check_parameter "
@@ -80,6 +79,7 @@ _ONLY_MEMBERS = {
 
 
 _INTERNAL_MEMBERS = {
+    "Backups": "latest_backup",
     "ClientProgram": "notify",
     "CopyRules": "degrades_by_itself requires_second_disk",
     "StorageRules": "tolerates_both untolerated describe",

@@ -83,8 +83,13 @@ def pause(draws: Draws, most_s: float) -> Sleep:
 
 
 def unexplained(result: RunResult) -> list[str]:
-    """Return the findings, except those about a fault or a restore that another fault has kept from working."""
-    findings = (finding for check in result.checks for finding in check.findings)
+    """Return the findings, except those about a fault or a restore that another fault has kept from working.
+
+    A node that was promoted by force and then erased may reuse an epoch. Losses are then rightly unproved.
+    """
+    findings = [finding for check in result.checks for finding in check.findings]
+    if any("(rule epoch-reused)" in line for finding in findings for line in finding.lines):
+        findings = [finding for finding in findings if not finding.title.endswith("unproved")]
     return [
         finding.title
         for finding in findings

@@ -64,9 +64,9 @@ async def restore(
 
 
 def describe_failure(machine: api.Machine, argv: Sequence[str], result: api.CommandResult) -> str:
-    """Return one line about a tool that has failed, with the end of its output."""
-    output = " ".join(" ".join(_lines(result)).split())
-    reason = f": {output[-_QUOTED_CHARACTERS:]}" if output else ""
+    """Return one line about a tool that has failed, with the last line of its output."""
+    lines = _lines(result)
+    reason = f": {lines[-1][:_QUOTED_CHARACTERS]}" if lines else ""
     return f"{machine.name}: {argv[0]} exited with status {result.returncode}{reason}"
 
 
@@ -124,4 +124,5 @@ async def _tar(machine: api.Machine, directory: str, *arguments: str) -> None:
 
 
 def _lines(result: api.CommandResult) -> list[str]:
-    return b"\n".join((result.stdout, result.stderr)).decode(errors="replace").splitlines()
+    output = b"\n".join((result.stdout, result.stderr)).decode(errors="replace")
+    return [line.strip() for line in output.splitlines() if line.strip()]

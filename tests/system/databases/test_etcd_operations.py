@@ -13,6 +13,7 @@ from harness.api import Mode, OperationFailed, System, SystemConfig, together
 from harness.api.system import set_up
 from nodes.systems import file_backups
 from tests.support.backends.local_cluster import on_cluster
+from tests.support.backends.ssh_lab import Lab
 from tests.support.command import acked
 
 pytestmark = pytest.mark.needs("machines", "etcd", "etcdctl")
@@ -124,6 +125,22 @@ def verify(directory, system, scenario):
 )
 def test_the_built_in_adapter_passes(tmp_path, scenario):
     verify(tmp_path, "etcd", scenario)
+
+
+async def restore_over_ssh(local):
+    lab = await Lab.build(local, room="3g")
+    steps = "[{wait: {acknowledged: 50}}, {backup: {}}, {restore: {}}, {wait: {acknowledged: 50}}]"
+    (lab.directory / "s.yaml").write_text(
+        f"{{name: s, system: etcd, mode: quorum, nodes: 1, steps: {steps}}}"
+    )
+    status, out, err = await lab.run_command("run", "s.yaml", f"--nodes-file={lab.nodes_file()}")
+    assert status == 0, out + err
+
+
+@pytest.mark.long
+@pytest.mark.needs("SSH hosts")
+def test_a_host_is_restored_over_ssh(tmp_path):
+    on_cluster(restore_over_ssh, tmp_path, machines=1, timeout_s=300)
 
 
 @pytest.mark.long

@@ -22,6 +22,11 @@ def test_the_adapter_passes_its_check(tmp_path, mode):
     assert_succeeds(tmp_path, "harness", "system", "check", "mongodb", f"--mode={mode}")
 
 
+def test_a_secondary_and_the_primary_can_be_replaced(tmp_path):
+    options = ("--system=mongodb", "--mode=quorum", "--scenario=member-replaced", "--seed=1")
+    assert_succeeds(tmp_path, "harness", "verify", *options)
+
+
 def test_a_power_cut_loses_writes_only_if_they_do_not_wait_for_the_journal(tmp_path):
     assert_succeeds(tmp_path, "tests.support.campaigns.track_record", "*-mongodb-journal-*")
 

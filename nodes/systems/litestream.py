@@ -6,9 +6,11 @@ destroyed, the node restores the database from that directory.
 
 import json
 from collections.abc import Callable, Mapping, Sequence
+from itertools import batched
 from urllib.parse import quote
 
 from harness import api
+from harness.api.capabilities import Pausable
 from harness.api.servers import describe_given, output_of, server_parameters, until, write_file
 from nodes.systems import server_messages
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
@@ -25,17 +27,20 @@ class SqliteProgramClient:
         self._is_running = is_running
 
     async def append(self, key: str, element: int) -> api.Reply:
-        if not self._is_running():  # the application is down for as long as a fault keeps its node down
+        # Faults spare the commands of `Machine.run`, but a real application would share the fate of its node.
+        if not self._is_running():
             raise api.OperationFailed(f"{self._machine.name} is down")
+        if isinstance(self._machine, Pausable) and await self._machine.stopped():
+            raise api.OperationFailed(f"{self._machine.name} is paused")
         await self.execute(f"INSERT INTO elements VALUES ({_literal(key)}, {element:d});")
         return api.Reply(node=self._machine.name)
 
     async def get(self, key: str) -> api.Reply:
-        query = f"SELECT element FROM elements WHERE list = {_literal(key)} ORDER BY rowid;"
-        return api.Reply(value=await self.execute(query), node=self._machine.name)
+        (elements,) = await self._read([key])
+        return api.Reply(value=elements, node=self._machine.name)
 
     async def peek(self, keys: Sequence[str]) -> api.Reply:
-        return api.Reply(value=[(await self.get(key)).value for key in keys], node=self._machine.name)
+        return api.Reply(value=await self._read(keys), node=self._machine.name)
 
     async def close(self) -> None:
         """Do nothing, because each operation opens and closes its own connection."""
@@ -43,9 +48,23 @@ class SqliteProgramClient:
     async def execute(self, statement: str) -> list[int]:
         """Run a statement and return the integers that it selects. Fails if the database file does not exist."""
         database = f"file:{quote(_database(self._machine))}?mode=rw"
-        commands = (".timeout 1000", "PRAGMA synchronous = FULL;", statement)
-        output = await output_of(self._machine, "sqlite3", "-init", "/dev/null", "-bail", database, *commands)
-        return [int(line) for line in output.split()]
+        argv = ("sqlite3", "-init", "/dev/null", "-bail", "-separator", " ", database)
+        script = f".timeout 1000\nPRAGMA synchronous = FULL;\n{statement}\n"
+        output = await output_of(self._machine, *argv, stdin=script.encode())
+        return [int(word) for word in output.split()]
+
+    async def _read(self, keys: Sequence[str]) -> list[list[int]]:
+        """Read all keys with one query, because a program for each key would exceed the client's timeout."""
+        lists: list[list[int]] = [[] for _ in keys]
+        if keys:
+            wanted = ", ".join(f"({index}, {_literal(key)})" for index, key in enumerate(keys))
+            numbers = await self.execute(
+                f"WITH wanted (number, list) AS (VALUES {wanted}) "
+                "SELECT number, element FROM elements JOIN wanted USING (list) ORDER BY elements.rowid;"
+            )
+            for index, element in batched(numbers, 2, strict=True):
+                lists[index].append(element)
+        return lists
 
 
 _THRESHOLDS = api.Thresholds(

@@ -67,7 +67,7 @@ def case(system, mode, *needs, long=True):
     [
         case("redis", "async", "redis-server", long=False),
         case("etcd", "quorum", "etcd"),
-        case("galera", "quorum", "mariadbd"),
+        case("galera", "semi_sync_memory", "mariadbd"),
         case("mariadb", "async", "mariadbd"),
         case("mongodb", "quorum", "MongoDB"),
         case("mysql", "async", "MySQL"),
@@ -98,7 +98,7 @@ def test_only_the_stopped_node_starts_the_programs_of_a_directory(system, mode, 
     }
     (directory / "x.yaml").write_text(json.dumps({**scenario, "settings": {"upgrade_to": "./new"}}))
     result = acked("run", "x.yaml", "--json", cwd=directory, separate=True).json
-    assert result["verdict"] == "passed", result["headline"]
+    assert result["verdict"] == "passed", result["causes"]
     assert result["upgraded_to"] == [result["state"]["startup"]["version"]]
     logs = {node: logs_of(directory / "runs/latest", node) for node in ("n1", "n2", "n3")}
     assert [node for node, log in logs.items() if f"{directory}/new/" in log] == ["n2"]

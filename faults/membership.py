@@ -13,6 +13,7 @@ Only a working cluster can add a member, and other faults may prevent that at th
     13.0 s  n2 restarts. The operator repeats the removal, adds n3, and starts it.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Annotated, Any, cast
@@ -24,6 +25,7 @@ from harness.api.fault import (
     Effect,
     Evidence,
     Fault,
+    NamedProcesses,
     NodeError,
     OperationFailed,
     Options,
@@ -71,6 +73,7 @@ class RemoveMember(Fault):
         self._is_removed = False
         """Whether the cluster has confirmed the removal."""
         self._is_erased = False
+        self._expected_exits: list[asyncio.Task[int]] = []
         self._members = ""
         """What the cluster said about its members when it added the node."""
 
@@ -92,6 +95,7 @@ class RemoveMember(Fault):
         world.removed[name] = partial(self._add, world, name)
         self._may_be_removed = True
         await self._downtime.begin(world, name)
+        self._expect_exits(world, name)
         try:
             members = await _persist(world, partial(_membership(world).remove_member, name), _REMOVE_S)
         except OperationFailed as error:
@@ -132,7 +136,16 @@ class RemoveMember(Fault):
         self._members = f"{name} was added as a new member: {await system.add_member(name)}"
         self._end_removal(world, name)
 
+    def _expect_exits(self, world: World, name: str) -> None:
+        """Wait for the node's processes, so that it is not reported if a removed server exits, as etcd does."""
+        machine = world.machine(name)
+        if isinstance(machine, NamedProcesses):
+            processes = machine.supervised().values()
+            self._expected_exits = [asyncio.create_task(process.wait()) for process in processes]
+
     def _end_removal(self, world: World, name: str) -> None:
+        for expected_exit in self._expected_exits:
+            expected_exit.cancel()
         self._may_be_removed = False
         del world.removed[name]
 

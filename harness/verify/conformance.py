@@ -427,8 +427,6 @@ async def _replace_member(subject: SystemUnderTest) -> str:
         return "no member can be replaced, because the disks of these machines cannot be erased"
     await subject.settle()
     node = subject.nodes_except(subject.primary)[0]
-    # Signal 0 only tells the backend to expect an exit, with which a server may react to its removal.
-    await subject.cluster.machines[node].terminate(by=0)
     evidence = await _inject_and_heal(subject, "remove-member", node)
     return f"{evidence.what}. It was added again, and the newest write can be read"
 

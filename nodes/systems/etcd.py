@@ -7,7 +7,6 @@ A restore follows the manual's page "Disaster recovery". It creates a new cluste
 the restored members from talking to those of the old cluster.
 """
 
-import asyncio
 import base64
 import contextlib
 from collections.abc import Collection, Mapping, Sequence
@@ -29,7 +28,6 @@ from harness.api.servers import (
     until,
 )
 from harness.api.system import database_pids
-from harness.tasks import cancel_and_wait
 from nodes.systems import file_backups, known_bad
 from nodes.systems.configuration import is_on
 from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild, how_to_install
@@ -186,9 +184,6 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
         self._paddings = 0
         self._admitted: dict[str, Sequence[str]] = {}
         """For each node that was added and has not started since, the members of its cluster."""
-        self._processes: dict[str, api.Process] = {}
-        self._expected_exits: list[asyncio.Task[int]] = []
-        """The tasks that wait for removed members to exit, so that Acked does not report those exits."""
         self._epochs = file_backups.Epochs()
         self._restores = dict.fromkeys(config.nodes, 0)
         """The number in the token with which each node was last restored."""
@@ -222,8 +217,7 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
             "initial-cluster-state": "existing" if self._formed else "new",
             **self._parameters,
         }
-        argv = [self._build.current(machine, "etcd"), *_arguments(flags)]
-        self._processes[machine.name] = await machine.start("etcd", argv)
+        await machine.start("etcd", [self._build.current(machine, "etcd"), *_arguments(flags)])
 
     async def form(self) -> None:
         await until("a leader", self._lead_first, timeout_s=None)
@@ -294,14 +288,10 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
         except api.NodeError as error:
             raise api.OperationFailed(str(error)) from error
         if node in members:
-            # `intended_exits` cannot describe this exit, because errors about connections may follow its cause.
-            expected_exit = asyncio.create_task(self._processes[node].wait())
-            self._expected_exits.append(expected_exit)
             try:
                 await self._ask(through, "cluster/member/remove", ID=members.pop(node))
             except api.NodeError as error:
                 if any(refusal in str(error) for refusal in _REFUSALS):
-                    expected_exit.cancel()
                     raise api.OperationFailed(str(error)) from error
                 raise
         return f"the members are {', '.join(members)}"
@@ -385,10 +375,6 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
 
     def client(self, node: str) -> EtcdClient:
         return EtcdClient(self.machines[node], port=self.ports["client"], guarded=self._guarded)
-
-    async def disconnect(self) -> None:
-        while self._expected_exits:
-            await cancel_and_wait(self._expected_exits.pop())
 
     async def route(self, turn: int, current: str | None) -> str:
         return self.config.nodes[turn % len(self.machines)]

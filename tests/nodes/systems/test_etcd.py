@@ -32,15 +32,8 @@ def remove(node, *, members=NODES, errors):
             raise api.NodeError(errors[method])
         return {"members": [{"ID": member, "peerURLs": [f"http://{member}:2380"]} for member in members]}
 
-    async def main():
-        system._ask = ask
-        await system.start(system.machines[node])
-        try:
-            return await system.remove_member(node)
-        finally:
-            await system.disconnect()
-
-    return asyncio.run(main()), requests
+    system._ask = ask
+    return asyncio.run(system.remove_member(node)), requests
 
 
 @pytest.mark.parametrize(

@@ -33,14 +33,12 @@ async def run(process: SimulatedProcess, argv: Sequence[str]) -> int:
     code = process.env.get("PYTHONPATH", OWN_CODE).partition(":")[0]
     settings, options = _parse(code, tuple(argv))
     directory = Path(options.data)
-    status: int
     if options.restore:
         process.kernel.disk.watcher = None  # as on a real machine, the tool reports no entries as stored
         restore_node = load(code, "restore").restore_node
-        status = restore_node(settings, directory, process, Path(options.restore), options.above_epoch)
-        return status
+        return int(restore_node(settings, directory, process, Path(options.restore), options.above_epoch))
     _watch_log(process)
-    status = await load(code, "server").run_node(settings, directory, process, partial(_attach, process))
+    status: int = await load(code, "server").run_node(settings, directory, process, partial(_attach, process))
     return status
 
 

@@ -92,7 +92,7 @@ def find_suspects(
         return min(max(0, fault.from_ns - at_ns, at_ns - until_ns) for at_ns in moments_ns)
 
     def is_direct(fault: Injection) -> bool:
-        return not only_delays(fault) and any(affects(fault, node) for node in nodes)
+        return not _is_mild(fault) and any(affects(fault, node) for node in nodes)
 
     def is_indirect(fault: Injection) -> bool:
         if is_direct(fault):
@@ -100,7 +100,7 @@ def find_suspects(
         return fault.id in preferred or distance_ns(fault) == 0 or fault.has_effect(*_AFFECTS_DATA)
 
     earlier = [fault for fault in injections if _is_harmful(fault) and fault.from_ns <= evident_ns]
-    earlier.sort(key=lambda fault: (only_delays(fault), distance_ns(fault), -fault.from_ns))
+    earlier.sort(key=lambda fault: (_is_mild(fault), distance_ns(fault), -fault.from_ns))
     direct = [fault for fault in earlier if is_direct(fault)]
     # The nearest fault of each type comes first, so that many power cuts do not displace one failed flush.
     nearest_by_type = {fault.fault: fault for fault in reversed(direct)}
@@ -169,6 +169,11 @@ def _only_explanation(
 def _changes_disk_during(fault: Injection, stop: Injection) -> bool:
     is_inside = stop.from_ns <= fault.from_ns <= (stop.until_ns or math.inf) and fault.targets == stop.targets
     return is_inside and stop.effects == (Effect.KILLED,) and fault.has_effect(*STORAGE_FAULTS)
+
+
+def _is_mild(fault: Injection) -> bool:
+    """A delay or a backup changes no data, so any other fault is a likelier cause."""
+    return only_delays(fault) or fault.backed_up_node is not None
 
 
 def _is_harmful(fault: Injection) -> bool:

@@ -1,7 +1,9 @@
 """Which faults an explanation names."""
 
 import pytest
+from msgspec.structs import replace
 
+from harness.api import Evidence
 from harness.api.suspects import find_suspects, lead_for_exit
 from tests.support.checkers.recorded_runs import Script, ms
 
@@ -26,6 +28,15 @@ def test_a_fault_on_another_node_must_be_concurrent_or_affect_data():
 
 def test_without_an_earlier_fault_on_the_node_the_others_are_named():
     assert suspects_of_n1(("kill", "n2", 500), ("pause", "n1", 2001)) == ["kill"]
+
+
+def test_a_backup_is_a_less_likely_cause_than_a_crash():
+    script = Script()
+    cut = script.injection("power-cut", "n1", at=1200, until=1250)
+    pause = script.injection("pause", "n1", at=990, until=1040)
+    taken = Evidence(what="a backup", shown=True, node="n1", backed_up=True)
+    backup = replace(pause, fault="backup", effects=(), injected=(taken,))
+    assert list(find_suspects([cut, backup], ["n1"], [ms(1000)], ms(2000)).likeliest) == [cut, backup]
 
 
 def explanation(*faults):

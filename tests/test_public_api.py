@@ -33,6 +33,8 @@ UTILITIES = {
     "harness.randomness.derive",
     "harness.tasks.cancel_and_wait",
     "harness.tasks.polls",
+    "harness.text.first_few",
+    "harness.text.plural",
 }
 """Conveniences that our adapters use. Other adapters can use the manual's limits, `random` and `asyncio`."""
 

@@ -29,7 +29,6 @@ from harness.api.fault_scenario import (
     took_effect,
     writes_attempted,
 )
-from harness.api.interfaces import DependsOnVersion
 from harness.api.servers import WAIT_S, server_timeout, until
 from harness.api.steps import (
     Inject,
@@ -86,7 +85,7 @@ _THRESHOLDS = api.Thresholds(
 _WORK = {**background.INNODB_WORK, api.BackgroundWork.LOG_REMOVAL: api.Counted.BY_ADAPTER}
 
 
-class BinlogSystem[ServerT: DumpedServer](BackedUpSystem[ServerT], DependsOnVersion):
+class BinlogSystem[ServerT: DumpedServer](BackedUpSystem[ServerT], api.DependsOnVersion):
     """The base class of `mysql` and `mariadb`. A subclass sets `_flavor` and `_server`."""
 
     operations = _OPERATIONS

@@ -84,7 +84,7 @@ def row_of_restarts(lines: list[str]) -> list[str]:
 
 def test_a_passing_default_matrix_needs_one_line_per_scenario_and_mode_and_30_more() -> None:
     lines = ["the header", *show(conclude(Plan(excluded=("latency",)), {}))]
-    assert len(lines) <= 28 + len(Mode) + 30 and max(map(len, lines)) <= 80
+    assert len(lines) <= 30 + len(Mode) + 30 and max(map(len, lines)) <= 80
     assert ["primary-destroyed", "111*", *"00000"] in map(str.split, lines)
     assert re.fullmatch(r"\d+ passed in 3m 43s", lines[-1])
 

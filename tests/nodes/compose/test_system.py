@@ -284,6 +284,7 @@ OFFERED = [name for name in FAULT_SCENARIOS if name not in ELECTIONS]
 UNSUPPORTED = (
     *("probe", "switchover", "replica-rebuilt", "crash-points", "brief-failovers", "early-power-cut"),
     *("replica-disk-fails", "partial-writes", "disk-log", "record-damaged", "disk-erased", "combinations"),
+    *("backup-restored", "member-replaced"),
 )
 
 

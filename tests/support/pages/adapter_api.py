@@ -46,6 +46,9 @@ SPECIAL = {
     "`--config`": "ServerConfiguration configuration.Configuration configuration.ConfigLine "
     "configuration.Deployment configuration.OmittedSetting configuration.Risk configuration.FaultPattern "
     "configuration.ConfigFile configuration.Copy configuration.Fix configuration.Procedure",
+    "`Backups`": "servers.download servers.upload",
+    "`Membership`": "system.find_primary",
+    "a server's processes": "system.database_pids machine.OnLine capabilities.Pausable",
     "`report_repair`": "system.OnRepair",
     "`report_work`": "system.OnWork",
     "`Maintenance`": "Evidence",

@@ -28,7 +28,7 @@ def test_a_seed_gives_the_same_run_on_every_python() -> None:
     """Renew the hash after a change of the store, the simulator or the records, and then run `make test-conda`."""
     files = simulate(scenario(4, FuzzTarget(span_s=4.0)), with_files=True).files
     recorded = files["injections.jsonl"] + files["history.jsonl"]
-    assert hashlib.sha256(recorded).hexdigest()[:16] == "5172ae1436813f42"
+    assert hashlib.sha256(recorded).hexdigest()[:16] == "f1b15823b98e9a43"
 
 
 def test_a_second_run_that_differs_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:

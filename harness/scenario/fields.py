@@ -131,7 +131,8 @@ class Validator:
         table = next((table for table in options if table.locate(error.field) is not None), options[0])
         where = table.locate(error.field) or named.key_where or named.where
         message = f"{error}{_spelling_hint(error, options[0], also)}"
-        self.problems.append(Problem(where, table[error.field].path, message, allowed=error.allowed))
+        path = table[error.field].path if error.field else table.path
+        self.problems.append(Problem(where, path, message, allowed=error.allowed))
 
 
 def _spelling_hint(error: SettingError, options: YamlNode, also: Iterable[str]) -> str:

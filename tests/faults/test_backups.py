@@ -141,3 +141,8 @@ def test_the_scenario_crashes_the_primary_during_a_backup_and_restores_it_if_it_
     assert interrupted.text.endswith("which then reported success")
     assert restored == taken[1:]
     assert (result.verdict, result.failovers) == ("passed", int(nodes > 1))
+
+
+def test_a_backup_that_no_step_heals_is_not_active_for_the_rest_of_the_run(tmp_path: Path) -> None:
+    (backup,) = run(tmp_path, BACKUP, "{sleep: 2}").injections
+    assert backup.until_ns - backup.injected_ns < 10**8

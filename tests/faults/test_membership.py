@@ -56,7 +56,9 @@ def test_no_member_is_spare_if_the_quorum_shrinks() -> None:
 def test_a_scenario_file_is_refused_where_no_member_is_spare(tmp_path: Path) -> None:
     file = tmp_path / "x.yaml"
     file.write_text("name: x\nmode: quorum\nnodes: 4\nbackend: sim\nsteps:\n  - remove-member: {}\n")
-    with pytest.raises(ScenarioError, match=r"x.yaml:6.*no member can be removed, because .* fewer copies"):
+    with pytest.raises(
+        ScenarioError, match=r"x.yaml:6.*remove-member: no member can be removed, because .* fewer copies"
+    ):
         scenario_file.load(file)
 
 

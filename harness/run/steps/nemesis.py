@@ -9,7 +9,7 @@ The task of an injection proceeds as follows:
 1. It resolves its target to nodes. If the fault has a *trigger*, which is a point at which a simulated node is
    stopped, it waits until one of these nodes reaches that point, and targets only that node.
 2. It injects the fault. With `quiet`, the clients are paused during 1 and 2.
-3. It waits until the heal is requested. A promotion, a switchover or a restore does not wait.
+3. It waits until the heal is requested. A promotion, a switchover, a backup or a restore does not wait.
 4. It collects *evidence*, which consists of observations of whether the fault took effect.
 5. It heals the fault.
 
@@ -208,7 +208,9 @@ class Nemesis:
             active.injected.set()
             if injection.has_effect(Effect.PROMOTED) and injection.injection_proven:
                 await self._after_promotion(injection)
-            elif not injection.restore and _lasts_until_healed(active.step, planned.effects or ()):
+            elif Backups not in active.fault.needs and _lasts_until_healed(
+                active.step, planned.effects or ()
+            ):
                 await active.heal_requested.wait()
             injection = await self._collect_evidence(injection, active.fault)
         finally:
@@ -388,11 +390,11 @@ def _describe_options(step: Inject, fault: Fault) -> Iterator[str]:
 
 
 def _lasts_until_healed(step: Inject, effects: tuple[Effect, ...]) -> bool:
-    """Return False for a switchover or a restore, and for damage that no step can heal, to allow a rebuild."""
+    """Return False for a switchover, and for damage that no step can heal, which would prevent a rebuild."""
     only_damages = bool(effects) and all(effect in DAMAGE for effect in effects)
     if only_damages:
         return step.name is not None
-    return Effect.SWITCHED_OVER not in effects and Effect.RESTORED not in effects
+    return Effect.SWITCHED_OVER not in effects
 
 
 def _never_injected(injection: Injection, why: str, omission: Omission = Omission.OTHER) -> Injection:

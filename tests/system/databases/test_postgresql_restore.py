@@ -57,7 +57,8 @@ def restored_segments(directory: Path):
 def test_a_restore_by_an_operation_reports_its_rpo_instead_of_a_permitted_loss(tmp_path):
     (tmp_path / "restore-sync.yaml").write_text(RESTORE_SYNC)
     outcome = acked("run", "restore-sync.yaml", cwd=tmp_path, separate=True, code=0)
-    assert re.search(r"PASSED: .*restore had an RPO of", outcome.text)
+    # The restore may come right after a segment was archived.
+    assert re.search(r"PASSED: the restore (had an RPO of|brought back every)", outcome.text)
     assert "sync permits" not in outcome.text
     assert restored_segments(tmp_path)
 

@@ -86,10 +86,12 @@ def _unrepeatable(runs: Sequence[JournalEntry]) -> Iterator[str]:
     digests: dict[tuple[str, int], set[str]] = {}
     for run in runs:
         if run.digest and not run.summary.interrupted:
-            digests.setdefault((run.test_case.name, run.summary.seed), set()).add(run.digest)
-    for (test_case, seed), seen in digests.items():
+            # One seed of `combinations` has several runs with different rounds.
+            name = run.summary.name if run.table else run.test_case.name
+            digests.setdefault((name, run.summary.seed), set()).add(run.digest)
+    for (name, seed), seen in digests.items():
         if len(seen) > 1:
-            yield f"seed {seed} of {test_case} gave different simulations, which is a bug in Acked"
+            yield f"seed {seed} of {name} gave different simulations, which is a bug in Acked"
 
 
 def _mixed_builds(batch: Batch) -> Iterator[str]:

@@ -232,3 +232,10 @@ def test_each_seed_of_a_nightly_plan_has_other_rounds_and_the_plan_can_raise_the
     assert rounds_in(first.steps)[0] != rounds_in(second.steps)[0]
     assert (first.combinations_s, second.seed) == (90, 2)
     assert test_case.run_of(1).table
+
+
+@pytest.mark.slow
+def test_the_runs_of_one_seed_are_not_mistaken_for_simulations_that_differ(tmp_path: Path) -> None:
+    selection = ("--backend=sim", "--mode=sync", "--scenario=combinations", "--set=combinations_s=30")
+    result = acked("verify", *selection, "--json", cwd=tmp_path).json
+    assert (result["runs"], result["gaps"], result["verdict"]) == (2, [], "passed")

@@ -34,6 +34,8 @@ _SO_RCVBUFFORCE = 33
 _HEADER = 10
 """The length of the virtio header before each frame. It tells the kernel which checksum remains to be computed."""
 _BUFFER_BYTES = 16 << 20
+_MOST_BEFORE_CALL = 256
+"""The most waiting frames that are handled before a call, which a flood must not delay."""
 _TCP = {b"\x08\x00": (23, 34), b"\x86\xdd": (20, 54)}
 """The offsets of the protocol field and of the TCP ports in a frame, by EtherType (IPv4 and IPv6)."""
 _PROBE_PORT = PROBE_PORT.to_bytes(2)
@@ -75,6 +77,14 @@ class Relay:
         for at_ns in link.arrivals(time.monotonic_ns(), len(frame), probe=probe):
             heapq.heappush(self._waiting, (at_ns, next(self._order), link, data, probe))
 
+    def _receive_waiting(self) -> None:
+        """Handle the frames that were sent before a call, so that the counts in its answer include them."""
+        for _ in range(_MOST_BEFORE_CALL):
+            ready = select.select([self._socket], [], [], 0)[0]
+            if not ready:
+                return
+            self._receive()
+
     def _deliver(self, link: PacketLink, data: bytes, probe: bool) -> None:
         if link.clogs:
             link.when_open(partial(self._send, data), probe=probe)
@@ -90,6 +100,7 @@ class Relay:
 
     def _answer(self) -> None:
         method, arguments = pickle.load(sys.stdin.buffer)
+        self._receive_waiting()
         result = asyncio.run(method(self._network, *arguments))
         self._release_healed()
         _reply(result)

@@ -61,7 +61,7 @@ async def each_fault(cluster: LocalCluster) -> None:
     await cluster.clog("key", [LINK])
     await send(PacketFaults())
 
-    async def has_received_all() -> bool:  # the relay answers a call while frames still wait in its socket
+    async def has_received_all() -> bool:
         return (await cluster.held()).get(LINK, 0) >= 100
 
     await until(has_received_all, "the relay receives 100 packets")

@@ -38,6 +38,9 @@ def test_a_search_on_real_machines_draws_only_the_faults_that_they_support() -> 
         "switchover",
         "bit-rot",
         "pin-clients",
+        "backup",
+        "restore",
+        "remove-member",
     }
     assert {each.backend for each in everything} == {"local"}
     assert len(everything) == 80

@@ -294,7 +294,8 @@ def test_each_system_runs_in_the_modes_that_it_supports(load, suite):
 def test_a_scenario_that_the_system_cannot_run_is_an_error_only_if_the_plan_names_it(load):
     test_cases = load("}\n- {scenarios: matrix, systems: zookeeper").test_cases
     assert [case.scenario.name for case in test_cases if case.scenario.does_not_apply] == ["disk-erased"]
-    assert [case.scenario.name for case in test_cases if case.run_of(1).unsupported] == ["switchover"]
+    unsupported = [case.scenario.name for case in test_cases if case.run_of(1).unsupported]
+    assert unsupported == ["switchover", "backup-restored", "member-replaced"]
     with pytest.raises(UsageError, match="switchover cannot run"):
         load("}\n- {scenarios: switchover, systems: zookeeper")
 

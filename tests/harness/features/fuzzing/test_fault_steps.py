@@ -35,6 +35,7 @@ NOT_VARIED = {
     ("kill", "process"): "only the user knows the names of a system's processes",
     ("kill", "keep_coordinator"): "most systems have no coordinator",
     ("stop", "grace_s"): "a shutdown that is cut short is a kill",
+    ("stop", "upgrade"): "the simulated store has only one release",
     ("disk-full", "within_s"): "it only waits for the server to need room",
     ("bit-rot", "record"): "only the plans from the table of storage faults set it",
     ("partition", "brief"): "it changes only when the cut is proved",

@@ -150,8 +150,9 @@ def test_a_selection_leaves_the_simulator_out(command: tuple[str, ...]) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", [(*VERIFY, "--mode=hybrid"), FUZZ])
+@pytest.mark.parametrize("command", [(*VERIFY, "--mode=hybrid", "--exclude=combinations"), FUZZ])
 def test_the_progress_the_summary_and_the_reports_have_one_count(command: tuple[str, ...]) -> None:
+    """The last line counts test cases, so each of them must have one run here."""
     _, out, progress = acked(*command)
     result = saved()
     reports = (Path("runs/latest", name).read_text() for name in ("report.html", "summary.md"))

@@ -36,7 +36,7 @@ def restore(directory: Path, name: str, data: bytes) -> Exit:
     file = directory / "backup"
     file.write_bytes(data)
     host = ThreadedHost(lambda lines: None)
-    host.markers = set()  # type: ignore[assignment]
+    host.markers = set()
     try:
         return restore_node(NodeSettings(name=name, members=MEMBERS), directory / name, host, file, 5003)
     finally:

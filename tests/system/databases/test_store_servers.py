@@ -18,6 +18,7 @@ from harness.api.servers import until
 from harness.api.system import database_pids, routed_client, set_up
 from nodes.systems.redis.client import ask
 from tests.support.backends.local_cluster import on_cluster
+from tests.support.running_system import call
 
 pytestmark = pytest.mark.needs("machines", "etcd", "nats-server", "redis-server")
 
@@ -35,26 +36,18 @@ async def running(name, mode, cluster, **settings):
         await system.disconnect()
 
 
-async def call(system, node, method, *args):
-    client = system.client(node) if node else routed_client(system, 0)
-    try:
-        return await getattr(client, method)(*args)
-    finally:
-        await client.close()
-
-
 async def shows(system, node, elements):
     async def condition():
         # Sentinel closes the connections of a replica's clients when it tells the replica about the new primary.
         with contextlib.suppress(OperationFailed, ConnectionError):
-            return (await call(system, node, "peek", ["key", "other"])).value == [elements, []]
+            return (await call(system, "peek", ["key", "other"], node=node)).value == [elements, []]
 
     await until(f"{elements} on {node}", condition, timeout_s=60)
 
 
 async def promotion_and_outcomes(system, cluster):
     n1, n2, n3 = cluster.machines.values()
-    await call(system, None, "append", "key", 9)
+    await call(system, "append", "key", 9)
     await shows(system, "n2", [9])
     await system.switch_over("n2")
 
@@ -62,13 +55,13 @@ async def promotion_and_outcomes(system, cluster):
         return (await system.status("n2")).role is Role.PRIMARY
 
     await until("n2 to lead", leads, timeout_s=60)
-    await call(system, "n2", "append", "key", 1)
+    await call(system, "append", "key", 1, node="n2")
     await shows(system, "n3", [9, 1])
-    assert (await call(system, "n3", "get", "key")).value == [9, 1]
+    assert (await call(system, "get", "key", node="n3")).value == [9, 1]
 
     await n1.kill()
     with pytest.raises(OperationFailed):
-        await call(system, "n1", "append", "key", 2)
+        await call(system, "append", "key", 2, node="n1")
     with pytest.raises(NodeError):
         await system.status("n1")
 
@@ -93,7 +86,7 @@ async def etcd(cluster):
 
 async def compacted_etcd(cluster):
     async with running("etcd", Mode.QUORUM, cluster) as system:
-        await call(system, "n1", "append", "key", 9)
+        await call(system, "append", "key", 9, node="n1")
         await system.compact("n1")
         await until("a defragmentation", lambda: system.defragment("n2"))
         await shows(system, "n2", [9])
@@ -120,7 +113,7 @@ async def jetstream(cluster):
         await client.close()
         await machine.kill()
         with pytest.raises(OperationFailed):
-            await call(system, "n1", "append", "key", 2)
+            await call(system, "append", "key", 2, node="n1")
 
 
 async def sentinel(cluster):
@@ -141,11 +134,11 @@ async def sentinel(cluster):
 async def redis_hands_over(cluster):
     async with running("redis", Mode.ASYNC, cluster) as system:
         for element, node in enumerate(("n2", "n1")):
-            await call(system, None, "append", "key", element)
+            await call(system, "append", "key", element)
             await shows(system, node, list(range(element + 1)))
             await system.switch_over(node)
             assert (await system.status(node)).role is Role.PRIMARY
-        assert (await call(system, None, "get", "key")).value == [0, 1]
+        assert (await call(system, "get", "key")).value == [0, 1]
 
 
 def test_redis_hands_over_and_back(tmp_path):
@@ -155,10 +148,10 @@ def test_redis_hands_over_and_back(tmp_path):
 async def redis_with_wait(cluster):
     async with running("redis", Mode.SEMI_SYNC_MEMORY, cluster) as system:
         with pytest.raises(OperationFailed, match="read only"):
-            await call(system, "n2", "append", "key", 1)
+            await call(system, "append", "key", 1, node="n2")
         await cluster.machines["n2"].pause()
         with pytest.raises(NodeError, match="0 of 1 replicas"):
-            await call(system, None, "append", "key", 2)
+            await call(system, "append", "key", 2)
         await shows(system, "n1", [2])
 
 

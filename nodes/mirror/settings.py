@@ -1,4 +1,4 @@
-"""Reads the mirror's configuration file, which all three machines share (docs/how-to/run-the-mirror.md)."""
+"""Reads the mirror's configuration file, which all three machines share (see docs/examples/mirror)."""
 
 import ipaddress
 import os

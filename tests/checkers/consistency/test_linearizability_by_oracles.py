@@ -1,4 +1,8 @@
-"""Compares the search with the known verdicts of Porcupine's histories, which ACKED_ORACLES locates."""
+"""Compares the search with the known verdicts of Porcupine's histories, which ACKED_ORACLES locates.
+
+That directory contains the histories in `etcd/` and `kv/`, and a `verdicts.json` that maps each relative path to
+`holds` or `violated`.
+"""
 
 import json
 import math

@@ -1,7 +1,6 @@
 """Which findings resemble a known issue. The lines are from the logs of real servers."""
 
 import re
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -217,12 +216,10 @@ def test_a_standby_loses_only_waiting_commits_unless_it_skips_the_failed_segment
     assert recognize(tmp_path, **STANDBY | difference) == name
 
 
-def test_each_signature_is_complete_and_documented():
-    page = (Path(__file__).parents[3] / "docs/reference/known-findings.md").read_text()
+def test_each_signature_is_complete():
     for name, signature in known_issues.signatures().items():
         assert [plugins.load(Fault, fault) for event in signature.events for fault in event.faults], name
         assert [re.compile(event.log) for event in signature.events if event.log], name
-        assert f"`{name}`" in page
         assert signature.advice, name
 
 

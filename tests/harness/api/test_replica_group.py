@@ -1,7 +1,6 @@
 """A mistake in a `ReplicatedServer` is rejected at startup. In a failover, it would look like a database bug."""
 
 import asyncio
-import re
 from pathlib import Path
 from typing import Any
 from unittest.mock import DEFAULT, AsyncMock
@@ -10,8 +9,7 @@ import pytest
 
 from harness import api
 
-GUIDE = (Path(__file__).parents[3] / "docs/how-to/write-an-adapter.md").read_text()
-SERVER = re.findall(r"class MyServer:.*?(?=```)", GUIDE, re.DOTALL)[0]
+OUTLINE = (Path(__file__).parents[3] / "docs/examples/replica_group.py").read_text()
 
 
 def group_of(text: str) -> api.ReplicaGroup:
@@ -27,7 +25,7 @@ def group_of(text: str) -> api.ReplicaGroup:
     "slip", ["async def detatch(self)", "def detach(self)", "async def detach(self, old)"]
 )
 def test_a_method_that_the_group_cannot_call_is_refused(slip: str, bases: str) -> None:
-    sound = SERVER.replace("MyServer:", f"MyServer({bases}):")
+    sound = OUTLINE.replace("MyServer:", f"MyServer({bases}):")
     group_of(sound)
     with pytest.raises(api.UsageError, match=r"MyServer .*`async def detach\(self\)`"):
         group_of(sound.replace("async def detach(self)", slip))
@@ -35,7 +33,7 @@ def test_a_method_that_the_group_cannot_call_is_refused(slip: str, bases: str) -
 
 def test_a_start_that_returns_no_process_is_refused() -> None:
     with pytest.raises(api.UsageError, match="`start` of MyServer must return the process"):
-        asyncio.run(group_of(SERVER).start("n1"))
+        asyncio.run(group_of(OUTLINE).start("n1"))
 
 
 def test_a_node_that_is_paused_during_its_clone_starts_only_afterwards(

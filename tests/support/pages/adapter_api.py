@@ -27,7 +27,7 @@ USUAL = {
     "servers.cannot_connect together new_password learn_secrets",
     "Failover by Acked": "ReplicaGroup ReplicatedServer Demotable Effect",
 }
-"""The names that the page describes in full, by heading. A prefix is a module of `harness.api`."""
+"""The names that the page describes, by heading. A prefix is a module of `harness.api`."""
 
 INTERFACES = (
     "ManualFailover LogComparison Switchover Backups Restore LogPosition Membership DependsOnVersion "
@@ -130,9 +130,12 @@ def _describe(thing: object) -> Iterator[str]:
     if undescribed:
         yield f"- {', '.join(undescribed)}"
     for member, text in members:
-        # An adapter calls the methods of a machine, and does not implement them, so it needs only their summaries.
-        summary = text.removeprefix(_REQUIRED).partition("\n\n")[0]
-        if description := summary if thing is api.Machine else text:
+        # Python's `help` shows the whole docstring of a method, but not that of an attribute.
+        is_method = inspect.isfunction(getattr(thing, _name_of(member), None))
+        description = text.partition("\n\n")[0] if is_method else text
+        if thing is api.Machine:  # an adapter does not implement a machine
+            description = description.removeprefix(_REQUIRED)
+        if description:
             yield f"- `{member}`: {' '.join(description.split())}"
 
 

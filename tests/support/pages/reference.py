@@ -23,7 +23,6 @@ from harness.api.options import OptionField, OptionSurvey
 from harness.cli import catalog
 from harness.cli.command_line import cli
 from harness.scenario import step_file
-from harness.scenario.builtin import known_issues
 from harness.scenario.scenario import WORKLOAD_FIELDS, Scenario
 from tests.support.pages import adapter_api, rule_tables
 from tests.support.pages.marked_parts import replace_part
@@ -39,17 +38,15 @@ _IN_YAML = {
 }
 
 _PARAGRAPHS = {
+    "acked doctor": 1,
     "acked fuzz": 1,
     "acked init": 1,
     "acked list": 2,
-    "failover-command": 1,
+    "acked system new": 1,
+    "flaky": 2,
     "flush-error": 2,
-    "flush-stall": 1,
-    "operate": 1,
-    "pause": 1,
-    "pin-clients": 1,
 }
-"""How many paragraphs the manual shows of these commands and faults. `--help` and `acked list` show all."""
+"""How many paragraphs the manual shows. The default is one for a fault, and all for a command or a workload."""
 
 
 def current_pages() -> dict[Path, str]:
@@ -58,7 +55,6 @@ def current_pages() -> dict[Path, str]:
         "adapter-api.md": {"names": adapter_api.lines()},
         "commands.md": {"commands": _commands()},
         "faults.md": {"faults": _plugins("faults")},
-        "known-findings.md": {"issues": _recognized_issues()},
         "scenarios.md": {
             "fields": _field_list(_scenario_fields()),
             "steps": _field_list(catalog.COMMON_STEP_FIELDS),
@@ -80,10 +76,6 @@ def current_pages() -> dict[Path, str]:
             )
         pages[(DIRECTORY / name).resolve()] = text
     return pages
-
-
-def _recognized_issues() -> Iterator[str]:
-    return (f"- `{name}`" for name in sorted(known_issues.signatures()))
 
 
 def _contexts(context: click.Context) -> Iterator[click.Context]:
@@ -164,7 +156,7 @@ def _plugins(kind: str) -> Iterator[str]:
     yield from ("### Shared options", "", *_plugin_options(shared))
     for entry in entries:
         own = options[entry.name]
-        description = entry.description[: _PARAGRAPHS.get(entry.name)]
+        description = entry.description[: _PARAGRAPHS.get(entry.name, 1 if kind == "faults" else None)]
         yield from (f"### {entry.name}", "", " ".join(description), "")
         yield from _plugin_options([option for option in own if option not in shared])
         if names := [name.split()[0] for name, text in own if (name, text) in shared]:

@@ -14,7 +14,7 @@ from harness.scenario.builtin.fault_scenarios import WITHOUT_PRIMARY, usual
 
 DOCS = Path(__file__).parents[3] / "docs"
 PAGE = (DOCS / "how-to/test-without-a-primary.md").read_text()
-COMMANDS, ADAPTER, _ = re.findall(r"```\w+\n(.*?)```", PAGE, re.DOTALL)
+COMMANDS, _ = re.findall(r"```\w+\n(.*?)```", PAGE, re.DOTALL)
 CHECK, VERIFY = COMMANDS.splitlines()
 
 STATUS = """
@@ -120,10 +120,6 @@ def roles_in_reports(output: str) -> list[str]:
     assert reports
     text = re.sub(r"<(script|style).*?</\1>|<[^>]*>", " ", "\n".join((output, *reports)), flags=re.DOTALL)
     return re.findall(r".{0,60}(?:primar|failover|replicas?\b|agree|caught up).{0,60}", text, re.IGNORECASE)
-
-
-def test_the_page_shows_the_whole_adapter() -> None:
-    assert Path("system.py").read_text() == ADAPTER
 
 
 def test_every_scenario_has_a_known_bad_server() -> None:

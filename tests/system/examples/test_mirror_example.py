@@ -1,4 +1,4 @@
-"""Runs the example in docs/how-to/run-the-mirror.md with other addresses, port, lease and directory."""
+"""Runs the example in docs/examples/mirror with other addresses, port, lease and directory."""
 
 import contextlib
 import re
@@ -16,7 +16,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.needs("FUSE", "/usr/bin/python3")
 
-PAGE = (Path(__file__).parents[3] / "docs/how-to/run-the-mirror.md").read_text()
+EXAMPLE = Path(__file__).parents[3] / "docs/examples/mirror"
 
 
 @pytest.fixture
@@ -30,11 +30,16 @@ def directory() -> Iterator[Path]:
 
 def test_the_counter_goes_on_after_a_takeover_and_from_a_backup(directory: Path) -> None:
     (port,) = free_ports(1)
-    text = PAGE.replace("10.0.0.", "127.0.0.").replace("740", str(port)).replace("/srv", f"{directory}/1")
-    text = text.replace("lease_ms = 800", "lease_ms = 2000")  # or a busy host deposes the primary
-    _, counter, settings, protect, start, choose, restore = re.findall(
-        r"```(?:python|toml|sh)\n(.*?)```", text, re.DOTALL
-    )
+
+    def adapted(name: str) -> str:
+        text = (EXAMPLE / name).read_text().replace("10.0.0.", "127.0.0.").replace("740", str(port))
+        text = text.replace("lease_ms = 800", "lease_ms = 2000")  # or a busy host deposes the primary
+        return text.replace("/srv", f"{directory}/1")
+
+    counter = adapted("counter.py")
+    settings = adapted("mirror.toml")
+    blocks = re.findall(r"(?:^#     .*\n)+", settings, re.MULTILINE)
+    protect, start, choose, restore = (block.replace("#     ", "") for block in blocks)
     status = choose.splitlines()[-1]
 
     def serve(machine: int) -> subprocess.Popen[bytes]:

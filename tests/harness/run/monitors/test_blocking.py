@@ -22,10 +22,7 @@ from tests.support.new_adapter import SYSTEM, run_new_adapter
 
 pytestmark = pytest.mark.slow
 
-GUIDE = (Path(__file__).parents[4] / "docs/how-to/write-an-adapter.md").read_text()
-(IN_A_THREAD,) = (
-    each for each in re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL) if "send_blocking" in each
-)
+IN_A_THREAD = (Path(__file__).parents[4] / "docs/examples/synchronous_driver.py").read_text()
 
 BLOCKING = f"""
 {IN_A_THREAD}

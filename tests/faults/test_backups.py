@@ -8,6 +8,7 @@ import pytest
 from harness.api import Mode, NodeError, OperationFailed, Reply
 from harness.api.sql import INVARIANT
 from harness.history.history import Invocation
+from harness.history.reader import read_recorded
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import lifecycle
@@ -77,6 +78,26 @@ def test_a_restore_does_not_hide_what_an_earlier_failover_has_lost(tmp_path: Pat
     assert (result.verdict, result.failovers) == ("passed", 1)
     assert result.lost == result.permitted > 0
     assert [cause.key for cause in result.causes] == ["durability/permitted-loss/failover-suffix"]
+
+
+def test_the_reads_before_a_restore_outlast_errors_and_the_timeout_of_the_clients(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    original = ReferenceClient.peek
+    refusals = iter([True, False] * 4)  # two reads precede the backup, and two the restore
+
+    async def peek(self: ReferenceClient, keys: list[str]) -> Reply:
+        is_refused = next(refusals, None)
+        if is_refused:
+            raise NodeError("the revision has been compacted")
+        if is_refused is not None:
+            await asyncio.sleep(1.2)
+        return await original(self, keys)
+
+    monkeypatch.setattr(ReferenceClient, "peek", peek)
+    run(tmp_path, BACKUP, RESTORE, fields="workload: {reads: 0, rate: 30}")
+    reads = read_recorded(tmp_path / "run/history.jsonl").called("peek")
+    assert [read.outcome for read in reads[:8]] == ["info", "ok"] * 4
 
 
 @pytest.mark.parametrize(("steps", "is_planned"), [(BACKUP, True), ("{kill: {}}", False)])

@@ -50,17 +50,22 @@ async def read_keys(run: RunContext, keys: Iterable[str], node: str) -> list[Ope
     return await perform_reads(run, run.workload.final_reads(keys, node))
 
 
-async def perform_reads(run: RunContext, invocations: Iterable[Invocation]) -> list[Operation] | None:
-    """Perform reads in turn while the clients work. The result is as in `read_keys`."""
+async def perform_reads(
+    run: RunContext, invocations: Iterable[Invocation], *, attempts: int = 1, least_timeout_s: float = 0.0
+) -> list[Operation] | None:
+    """Perform reads in turn while the clients work, each up to `attempts` times. See `read_keys` for the result."""
     reads = []
-    async with harness_session(run) as session:
+    async with harness_session(run, least_timeout_s=least_timeout_s) as session:
         for invocation in invocations:
-            if run.state.workload.stopped_ns is not None:  # the read would count as a final read
+            for _ in range(attempts):
+                if run.state.workload.stopped_ns is not None:  # the read would count as a final read
+                    return None
+                result = await session.perform(invocation)
+                if result.reply is not None:
+                    reads.append(result.operation)
+                    break
+            else:
                 return None
-            result = await session.perform(invocation)
-            if result.reply is None:
-                return None
-            reads.append(result.operation)
     return reads
 
 

@@ -2,7 +2,8 @@
 
 Few systems name the log position of a write in their replies. Reads show directly what a node had applied when its
 backup began, and which writes the primary had already lost before a restore erased that evidence.
-`checkers.evidence.restored_writes` interprets them. A read that fails only leaves the checker with less evidence.
+`checkers.evidence.restored_writes` interprets them. Without them, a restore can make a run inconclusive, so they
+get the timeout of the final reads, and are repeated after an error.
 """
 
 from collections.abc import Iterator
@@ -12,6 +13,7 @@ from harness.api.workload import SetWorkload
 from harness.history.history import Invocation
 from harness.run.context import RunContext
 from harness.run.monitors.status import ask
+from harness.run.read.final_reads import ATTEMPTS, READ_S
 from harness.run.read.invariants import evaluate_invariants
 from harness.run.read.node_reads import perform_reads
 from harness.tasks import polls, together
@@ -26,7 +28,11 @@ async def read_before(run: RunContext, targets: tuple[str, ...]) -> None:
     """Read the recently written keys from the primary, and from the target of a fault that has only one."""
     statuses = await ask(run.system, run.nodes)
     wanted = {primary_of(statuses), *(targets if len(targets) == 1 else ())}
-    await together(perform_reads(run, _reads_of(run, node)) for node in statuses if node in wanted)
+    await together(
+        perform_reads(run, _reads_of(run, node), attempts=ATTEMPTS, least_timeout_s=READ_S)
+        for node in statuses
+        if node in wanted
+    )
 
 
 async def evaluate_after(run: RunContext) -> None:

@@ -37,7 +37,13 @@ LOSS = RootCause(verdict=Verdict.FAILED, checker="durability", key="durability/l
 OUTAGE = replace(LOSS, verdict=Verdict.INCONCLUSIVE, checker="liveness", lost="")
 
 
-def recognize(
+def recognize(*arguments, **options):
+    """Return the name of the issue that `resemblance` finds, or None."""
+    found = resemblance(*arguments, **options)
+    return found and found.known_issue
+
+
+def resemblance(
     directory,
     events,
     cause=LOSS,
@@ -94,7 +100,7 @@ def recognize(
     )
     (result,) = recognition.add_resemblances([cause], run, recording, replayed_cut_ns=replayed_cut_ns)
     assert replace(result, resembles=None) == cause
-    return result.resembles and result.resembles.known_issue
+    return result.resembles
 
 
 def stale_read(at_s):
@@ -214,6 +220,11 @@ WAITING = "27a-postgresql-standby-confirms-after-a-failed-flush"
 )
 def test_a_standby_loses_only_waiting_commits_unless_it_skips_the_failed_segment(tmp_path, difference, name):
     assert recognize(tmp_path, **STANDBY | difference) == name
+
+
+@pytest.mark.parametrize(("cause", "logged_s"), [(LOSS, 11), (OUTAGE, 15)])
+def test_a_loss_quotes_the_first_occurrence_of_its_issue_and_an_outage_the_last(tmp_path, cause, logged_s):
+    assert resemblance(tmp_path, ETCD * 2, cause).evidence.at_ns == logged_s * SECOND_NS
 
 
 def test_each_signature_is_complete():

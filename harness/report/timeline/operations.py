@@ -19,7 +19,7 @@ import numpy as np
 from msgspec import Struct
 from numpy.typing import NDArray
 
-from harness.history import export
+from harness.history import edn
 from harness.history.history import History, Operation, Outcome
 from harness.report.timeline.lanes import safe_label
 from harness.text import quoted
@@ -236,4 +236,4 @@ def _value(value: Any, depth: int) -> str:
             return f"[{_values(value, depth - 1) if depth else '…'}]"
         case dict():
             return f"{{{_values([*chain(*value.items())], depth - 1) if depth else '…'}}}"
-    return export.write(value)
+    return edn.write(value)

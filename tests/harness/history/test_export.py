@@ -79,6 +79,18 @@ def test_events_at_one_instant_keep_each_process_sequential(tmp_path):
     ]
 
 
+def test_overlapping_operations_are_written_in_time_order(tmp_path):
+    times_ns = {1: (1, 2), 0: (0, 5), 3: (6, 7), 4: (8, 9), 5: (10, 11), 2: (3, None)}
+    operations = [
+        replace(OURS[0], id=id_, call_ns=call_ns, return_ns=return_ns)
+        for id_, (call_ns, return_ns) in times_ns.items()
+    ]
+    assert export(iter(operations), tmp_path / "h", "json") == 6
+    lines = [json.loads(line) for line in (tmp_path / "h").read_text().splitlines()]
+    assert [line["time"] for line in lines] == [0, 1, 2, 3, 5, 6, 7, 8, 9, 10, 11]
+    assert [line["index"] for line in lines] == list(range(11))
+
+
 def test_the_json_export_has_the_fields_that_elle_cli_reads(tmp_path):
     export(History.of(OURS), tmp_path / "h.json", "json")
     lines = [json.loads(line) for line in (tmp_path / "h.json").read_text().splitlines()]

@@ -221,6 +221,15 @@ def test_export_refuses_to_overwrite_an_existing_file_or_its_input(tmp_path):
     assert (Path("history.edn").read_text(), Path("history.jsonl").read_text()) == ("mine", HISTORY)
 
 
+@pytest.mark.parametrize("options", [(), ("--out", "history.edn")])
+def test_export_leaves_no_partial_file_of_a_damaged_history(options):
+    Path("history.jsonl").write_text(f"{HISTORY}\n")
+    code, _, err = acked("export", ".", *options)
+    assert code != 0
+    assert "history.jsonl:4: damaged line" in err
+    assert not Path("history.edn").exists()
+
+
 def test_export_refuses_a_directory_without_a_history():
     code, _, err = acked("export", ".")
     assert (code, err) == (

@@ -1,0 +1,37 @@
+"""Writes JSON values as EDN, the data notation of Clojure."""
+
+import functools
+from typing import Any
+
+_ONLY_INTEGERS = frozenset({int})
+
+
+class Keyword(str):
+    """An EDN keyword such as `:read`, without the colon."""
+
+    __slots__ = ()
+
+
+def write(value: Any) -> str:
+    """Return a value as one line of EDN. Only a `Keyword` is written as a keyword."""
+    kind = type(value)
+    if kind is list:
+        # Most of a history consists of lists of integers, whose representation in Python has only further commas.
+        if len(value) > 2 and _ONLY_INTEGERS.issuperset(map(type, value)):
+            return repr(value).replace(",", "")
+        return f"[{' '.join([write(item) for item in value])}]"
+    if kind is str:
+        return _string(value)
+    if kind is Keyword:
+        return f":{value}"
+    if kind is bool:
+        return "true" if value else "false"
+    if kind is dict:
+        return "{" + ", ".join(f"{write(key)} {write(item)}" for key, item in value.items()) + "}"
+    return "nil" if value is None else str(value)
+
+
+@functools.lru_cache(maxsize=1000)
+def _string(text: str) -> str:
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n").replace("\r", "\\r")
+    return f'"{escaped}"'

@@ -31,7 +31,7 @@ from harness.batch.merge import bundles
 from harness.batch.merge.bundles import BundleWriter
 from harness.batch.plan.availability import require_host
 from harness.batch.plan.concurrency import Concurrency
-from harness.batch.plan.suite import Suite
+from harness.batch.plan.suite import ListedRuns, Suite
 from harness.batch.record import batch_directory
 from harness.batch.record.records import Batch, BatchRecord
 from harness.batch.record.retention import KeepPolicy, Pruner
@@ -130,6 +130,7 @@ def execute(
         total=defaults.runs,
         verbose=options.verbose,
         uncounted=defaults.uncounted,
+        planned=suite.runs if isinstance(suite, ListedRuns) else (),
     )
     batch = work(suite, progress, with_bundle(settings, bundle, directory), options, remote)
 

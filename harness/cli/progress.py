@@ -11,7 +11,6 @@ findings that the user has accepted. A `JournalEntry` is a finished run.
 
 import contextlib
 import math
-import statistics
 import time
 from collections import Counter
 from collections.abc import Collection, Iterator
@@ -22,6 +21,7 @@ from harness.api.system import Role
 from harness.batch.conclude import mode_names
 from harness.batch.conclude.test_cases import hide_known
 from harness.batch.plan.suite import PlannedRun, Purpose
+from harness.batch.plan.time_left import TimeLeft
 from harness.batch.record import batch_directory
 from harness.batch.record.records import UNSUCCESSFUL, BatchRecord, JournalEntry, state_of, violations
 from harness.batch.record.retention import attempt_directories
@@ -53,6 +53,7 @@ class BatchProgress:
     """Shows the progress of the batch in `directory`. `total` is the number of runs, or None if it is unknown.
 
     `uncounted` names the runs that `total` does not include, because they will not be made or test no mode.
+    `planned` has the runs that are known in advance.
     """
 
     def __init__(
@@ -63,6 +64,7 @@ class BatchProgress:
         total: int | None,
         verbose: bool,
         uncounted: Collection[str] = (),
+        planned: Collection[PlannedRun] = (),
     ) -> None:
         self.directory = directory
         self.record = record
@@ -76,16 +78,19 @@ class BatchProgress:
         self._uncounted = uncounted
         self._marks = dict.fromkeys(self._matrix, _WAITING)
         self._done_before = record.runs
-        if self._matrix and record.runs:
+        ignored = set(uncounted)
+        if record.runs and (self._matrix or planned):
             for entry in batch_directory.read(directory).runs:
                 self._marks[entry.test_case.name] = _mark(state_of([entry], record.known))
                 self._done_before -= entry.summary.name in uncounted
+                ignored.add(entry.summary.name)
+        remaining = (run for run in planned if run.name not in ignored)
+        self._estimate = TimeLeft((total or 0) - self._done_before, remaining)
         self._every_run = verbose or (not self._display.is_terminal and 0 < (total or 0) <= FEW_RUNS)
         self._counted_s = -math.inf
         self._origin_s = time.monotonic() - record.spent_s
         self._running: dict[str, None] = {}
         self._states = Counter[TestCaseState]()
-        self._seconds: list[float] = []
         self._shown_violations: set[tuple[str, str]] = set()
         self._first_places: dict[str, str] = {}
         """Maps each error or reason for a skip to the label of the line that first showed it, such as [3/20]."""
@@ -103,6 +108,8 @@ class BatchProgress:
         if planned.purpose is not Purpose.AUXILIARY:
             self._running[planned.name] = None
             self._marks[planned.test_case.name] = "running"
+            if self._total and planned.name not in self._uncounted:
+                self._estimate.started(planned, time.monotonic())
         if planned.announcement:
             self.note(planned.announcement)
 
@@ -114,8 +121,7 @@ class BatchProgress:
         if planned.name in self._uncounted:
             return
         self._states[state] += 1
-        if self._total and not entry.summary.skipped:
-            self._seconds.append(entry.seconds)
+        self._estimate.ended(planned.name, 0.0 if entry.summary.skipped else entry.seconds)
         has_files = entry.summary.directory or entry.kind is Kind.PROTOCOL
         if self._every_run or (state in UNSUCCESSFUL and has_files and self._is_new(entry)):
             place = f"[{self._done()}/{self._total}]" if self._total else f"[{clock(spent_s)}]"
@@ -161,11 +167,8 @@ class BatchProgress:
         return f", {statistics}, {entry.seconds:.1f} s{headline}"
 
     def _time_left(self) -> str:
-        """Estimate the remaining time. Return "" if too few runs have ended, or at most a minute is left."""
-        runs_left = (self._total or 0) - self._done()
-        if len(self._seconds) <= 2 * len(self._running):  # the first runs to end are not typical
-            return ""
-        left_s = statistics.median(self._seconds[-100:]) * runs_left / (len(self._running) + 1)
+        """Describe the remaining time. Return "" if it is unknown, or at most a minute."""
+        left_s = self._estimate.estimate_s(time.monotonic()) or 0.0
         return f"; about {left_s / 60:.0f} min left" if left_s > 60 else ""
 
     def _count(self) -> str:

@@ -71,18 +71,18 @@ def test_a_reason_is_spelled_out_once(capsys: pytest.CaptureFixture[str]) -> Non
     assert reasons == ["no root", "no loop device", "see [1/3]"]
 
 
-@pytest.mark.parametrize(("others", "left"), [(0, ["", "7", "6", "4", "2"]), (1, ["", "", "", "2", ""])])
 def test_a_line_says_the_time_left_if_that_is_over_a_minute(
-    others: int, left: list[str], capsys: pytest.CaptureFixture[str]
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    shown = progress(6)
-    for number in range(others):
-        shown.started(planned(f"other-{number}"))
-    end(shown, Verdict.INCONCLUSIVE, skipped="no root", seconds=0)
-    for seconds in (110, 140, 80, 30):
-        end(shown, seconds=seconds)
+    now_s = 0
+    monkeypatch.setattr("time.monotonic", lambda: now_s)
+    shown = progress(8)
+    for _ in range(8):
+        shown.started(planned("async-kill"))
+        now_s += 60
+        end(shown, seconds=60)
     ends = [line.partition("; ")[2] for line in capsys.readouterr().err.splitlines()]
-    assert ends == [minutes and f"about {minutes} min left" for minutes in left]
+    assert ends == ["", *(f"about {minutes} min left" for minutes in (6, 5, 4, 3, 2)), "", ""]
 
 
 def test_a_large_batch_logs_only_its_count_and_its_problems(capsys: pytest.CaptureFixture[str]) -> None:

@@ -61,7 +61,7 @@ def add_resemblances(
         for index, cause in enumerate(recognized):
             if not _needs_explanation(cause):
                 continue
-            # The cluster has recovered from the earlier sequences, so the last one is the best evidence of an outage.
+            # The cluster has recovered from the earlier sequences, so the last one best explains an outage.
             candidates = reversed(matches) if _is_outage(cause) else matches
             if match := next((match for match in candidates if match.explains(cause)), None):
                 quote = replace(match.quote, text=log_quotes.printable(match.quote.text, recording))

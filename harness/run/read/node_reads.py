@@ -53,7 +53,7 @@ async def read_keys(run: RunContext, keys: Iterable[str], node: str) -> list[Ope
 async def perform_reads(
     run: RunContext, invocations: Iterable[Invocation], *, attempts: int = 1, least_timeout_s: float = 0.0
 ) -> list[Operation] | None:
-    """Perform reads in turn while the clients work, each up to `attempts` times. See `read_keys` for the result."""
+    """Perform reads in turn while the clients work, each up to `attempts` times. Return like `read_keys`."""
     reads = []
     async with harness_session(run, least_timeout_s=least_timeout_s) as session:
         for invocation in invocations:

@@ -46,7 +46,7 @@
 
 mysql-log-trusted-after-a-failed-flush:
   systems: [mysql]
-  seen_in: MySQL 9.6.0
+  seen_in: MySQL 8.4.2 and 9.6.0
   settings: {sync_binlog: "1", innodb_flush_log_at_trx_commit: "1", innodb_flush_method: "fsync|O_.*",
     binlog_error_action: ABORT_SERVER}
   events:
@@ -220,6 +220,18 @@ mysql-relay-log-missing:
     replicate again.
   fix: No safe setting is known, because relay_log_recovery = ON discards the commits that a replica has confirmed but not
     yet applied. After a power cut, check that each replica replicates.
+
+mysql-shutdown-acknowledges-waiting-commits:
+  systems: [mysql]
+  seen_in: MySQL 8.4.2 and 9.6.0
+  settings: {sync_binlog: "1", innodb_flush_log_at_trx_commit: "1", sync_relay_log: "1"}
+  events:
+    - faults: [stop]
+    - log: "SEMISYNC: Forced shutdown"
+  loses: waiting writes
+  cause: While it shut down without a connected replica, the primary switched semi-sync off, and acknowledged the commits
+    that were waiting for a replica.
+  fix: No setting is known to prevent this. Disconnect the clients before you shut down the primary.
 
 mariadb-partial-binlog-event:
   systems: [mariadb]

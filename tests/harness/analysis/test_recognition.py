@@ -467,3 +467,13 @@ def test_a_relay_log_that_mysql_cannot_find_explains_only_an_outage(tmp_path, ca
         "n1 [ERROR] [MY-011059] [Repl] Could not find target log file mentioned in applier metadata in the index",
     )
     assert recognize(tmp_path, events, cause, "mysql", {"sync_relay_log": "1"}) == name
+
+
+@pytest.mark.parametrize(
+    ("fault", "lost", "matches"), [("stop", "12", True), ("stop", "9", False), ("kill", "12", False)]
+)
+def test_a_shutdown_of_mysql_explains_only_the_commits_that_were_waiting(tmp_path, fault, lost, matches):
+    line = "n1 [Warning] [MY-011145] [Repl] SEMISYNC: Forced shutdown. Some updates might not be replicated."
+    settings = {"sync_binlog": "1", "innodb_flush_log_at_trx_commit": "1", "sync_relay_log": "1"}
+    name = recognize(tmp_path, (f"n1 {fault}", line), replace(LOSS, lost=lost), "mysql", settings)
+    assert name == ("mysql-shutdown-acknowledges-waiting-commits" if matches else None)

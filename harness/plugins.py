@@ -46,7 +46,7 @@ BUILTINS = {
     "find-servers": "nodes.systems.releases:find_servers",
     "find-short-writes": "checkers.durability.disk_evidence:find_short_writes",
     "install": "nodes.systems.installing:install",
-    "installation-commands": "nodes.systems.releases:installation_commands",
+    "installation-commands": "nodes.systems.sources:installation_commands",
     "simulated-store": "nodes.backends.sim.reference_store:run",
     "vagrant-project": "nodes.backends.vagrant.records:PROJECT",
 }

@@ -22,8 +22,9 @@ EXCEPTIONS = {
     "nodes.systems.own_code",
     "nodes.systems.planting",
     "nodes.systems.reference",
-    # The fingerprint of a batch asks this module which server programs any system uses.
+    # The fingerprint of a batch asks these modules which server programs any system uses.
     "nodes.systems.releases",
+    "nodes.systems.sources",
     # Only a worker loads the simulator itself.
     "harness.features.protocol_simulation",
     "harness.features.protocol_simulation.protocol",

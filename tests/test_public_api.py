@@ -38,7 +38,7 @@ UTILITIES = {
 }
 """Conveniences that our adapters use. Other adapters can use the manual's limits, `random` and `asyncio`."""
 
-INSTALLERS = {"installing.py", "releases.py", "own_code.py", "planting.py"}
+INSTALLERS = {"installing.py", "releases.py", "sources.py", "own_code.py", "planting.py"}
 """The modules of `nodes/systems` that fetch the servers of Acked's catalog, or copy Acked's own."""
 
 OURS = r"((?:harness|nodes|checkers|faults)\b[\w.]*)"

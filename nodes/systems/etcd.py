@@ -30,7 +30,8 @@ from harness.api.servers import (
 from harness.api.system import database_pids
 from nodes.systems import file_backups, known_bad
 from nodes.systems.configuration import is_on
-from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild, how_to_install
+from nodes.systems.releases import Build, ReleaseOptions, SystemWithBuild
+from nodes.systems.sources import how_to_install
 
 _RESERVED = ("name", "data-dir", "listen-client-urls", "listen-peer-urls", "initial-cluster", "config-file")
 _DEFAULTS = {"unsafe-no-fsync": "false", "election-timeout": 1000, "heartbeat-interval": 100}

@@ -21,7 +21,8 @@ from harness import interpreter
 from harness.errors import DirectoryError, MissingError, UsageError
 from harness.installation import pip_command
 from nodes.systems import releases
-from nodes.systems.releases import INSTALLABLE, SOURCES, Release, ServerSource, how_to_install
+from nodes.systems.releases import Release
+from nodes.systems.sources import INSTALLABLE, SOURCES, ServerSource, how_to_install
 
 CHANNEL = "conda-forge"
 

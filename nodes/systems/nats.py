@@ -32,7 +32,8 @@ from harness.api.servers import (
     write_file,
 )
 from harness.randomness import Draws, derive
-from nodes.systems.releases import VERSION, Build, ReleaseOptions, SystemWithBuild, how_to_install
+from nodes.systems.releases import VERSION, Build, ReleaseOptions, SystemWithBuild
+from nodes.systems.sources import how_to_install
 
 STREAM = "acked"
 DIRECT_GET = f"$JS.API.DIRECT.GET.{STREAM}"

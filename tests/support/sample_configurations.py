@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from nodes.agent.linux.programs import search_path
 from nodes.systems import releases
+from nodes.systems.sources import SOURCES
 
 _SANDBOX = """
 for top in /run /var/lib /var/log; do mount -t tmpfs scratch $top; done
@@ -131,7 +132,7 @@ class Server(NamedTuple):
         )
 
     def _program(self) -> str:
-        name = releases.SOURCES[self.system].programs[0]
+        name = SOURCES[self.system].programs[0]
         if self.version:
             return f"{self._directory()}/bin/{name}"
         packaged = [str(path) for path in Path("/usr/lib/postgresql").glob(f"*/bin/{name}")]

@@ -8,7 +8,8 @@ import pytest
 
 from harness import api
 from nodes.systems import nats
-from nodes.systems.releases import SOURCES, Build
+from nodes.systems.releases import Build
+from nodes.systems.sources import SOURCES
 from tests.support.command import acked
 
 

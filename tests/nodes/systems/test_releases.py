@@ -24,7 +24,8 @@ from harness.errors import DirectoryError, MissingError, SettingError
 from harness.scenario.scenario import Scenario
 from harness.scenario.trust import ONLY_HARMLESS
 from nodes.systems import releases
-from nodes.systems.releases import SOURCES, Build
+from nodes.systems.releases import Build
+from nodes.systems.sources import SOURCES
 from tests.support.campaigns import track_record
 
 pytestmark = pytest.mark.slow
@@ -326,7 +327,7 @@ def test_the_default_release_serves_a_machine_whose_mysqld_is_mariadb_or_confine
 
 @pytest.mark.parametrize("system", ["mongodb", "mysql", "valkey", "litestream"])
 def test_another_installed_release_does_not_replace_the_default(root, system, monkeypatch):
-    program, default = releases.SOURCES[system].programs[0], releases.SOURCES[system].default
+    program, default = SOURCES[system].programs[0], SOURCES[system].default
     put_release(root, f"{system}-99.0.0", program)
     monkeypatch.setattr("shutil.which", lambda *_, **__: None)
     not_found = CommandResult(returncode=1, stdout=b"", stderr=b"")

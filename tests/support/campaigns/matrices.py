@@ -23,6 +23,7 @@ from harness.record.batch_result import BATCH_FILE, BatchResult, Omission
 from harness.text import duration, plural
 from harness.verdict import Verdict
 from nodes.systems import releases
+from nodes.systems.sources import SOURCES
 from tests.support.campaigns import suite_command
 from tests.support.pages.marked_parts import replace_part
 
@@ -148,7 +149,7 @@ def _complete_result(directory: Path) -> BatchResult | None:
 
 
 def _verify(system: str, directory: Path, jobs: int | None) -> None:
-    source = releases.SOURCES.get(system)
+    source = SOURCES.get(system)
     if source and source.default and not releases.installed(system, source.default):
         _acked("system", "install", system, source.default)
     row = ROWS[system]

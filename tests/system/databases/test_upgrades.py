@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from nodes.systems import releases
+from nodes.systems.sources import SOURCES
 from tests.support.command import acked
 
 pytestmark = pytest.mark.needs("power cuts")
@@ -44,7 +45,7 @@ def make_build(system, directory):
 
 
 def programs_of(system):
-    source = releases.SOURCES[system]
+    source = SOURCES[system]
     if system in ("postgresql", "patroni"):
         return Path(releases.find_newest(list(map(str, Path("/usr/lib/postgresql").glob("*/bin"))))).iterdir()
     if source.default:

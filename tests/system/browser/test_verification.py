@@ -123,6 +123,8 @@ def test_a_pass_opens_with_the_trade_off_and_shows_whole_descriptions(result, vi
     result = replace(full_matrix(result), findings=(), verdict=Verdict.PASSED)
     (tmp_path / "page.html").write_text(batch_report.render(result, None, ()))
     page = visit(tmp_path / "page.html")
+    # A batch that crosses a minute has a longer date, with which the provenance takes two lines.
+    page.locator(".provenance").first.evaluate("list => list.style.minHeight = '2lh'")
     for part in page.locator(".verdict, #modes, #chart").all():
         expect(part).to_be_in_viewport(ratio=0.99)
     assert page.locator("#chart rect").count() == 3 * len(MODES)

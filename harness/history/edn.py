@@ -16,7 +16,7 @@ def write(value: Any) -> str:
     """Return a value as one line of EDN. Only a `Keyword` is written as a keyword."""
     kind = type(value)
     if kind is list:
-        # Most of a history consists of lists of integers, whose representation in Python has only further commas.
+        # Lists of integers are most of a history. Python writes them as EDN does, except for the commas.
         if len(value) > 2 and _ONLY_INTEGERS.issuperset(map(type, value)):
             return repr(value).replace(",", "")
         return f"[{' '.join([write(item) for item in value])}]"

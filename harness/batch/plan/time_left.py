@@ -19,8 +19,8 @@ _INJECTION_S = 1.0
 """What a run spends beyond its plan, once and for each injection, while it waits for the cluster."""
 
 _MOST_PRIOR_S = 200.0
-"""Runs with a time limit take about as long as planned, however slow the host is, but none ends early in a batch.
-The pace is therefore computed as if runs with up to this weight had already ended as planned."""
+"""Runs with a time limit take about as long as planned, however slow the host is, but they are among the last to
+end. The pace is therefore computed as if runs with up to this weight had already ended as planned."""
 
 _LEAST_SHARE = 0.2
 """There is no estimate until this share of the time has passed, because the first runs are not typical."""

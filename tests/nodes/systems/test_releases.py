@@ -327,7 +327,8 @@ def test_the_default_release_serves_a_machine_whose_mysqld_is_mariadb_or_confine
 
 @pytest.mark.parametrize("system", ["mongodb", "mysql", "valkey", "litestream"])
 def test_another_installed_release_does_not_replace_the_default(root, system, monkeypatch):
-    program, default = SOURCES[system].programs[0], SOURCES[system].default
+    program = SOURCES[system].programs[0]
+    default = SOURCES[system].default
     put_release(root, f"{system}-99.0.0", program)
     monkeypatch.setattr("shutil.which", lambda *_, **__: None)
     not_found = CommandResult(returncode=1, stdout=b"", stderr=b"")

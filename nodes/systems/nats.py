@@ -66,7 +66,8 @@ class NatsClient:
     async def append(self, key: str, element: int) -> api.Reply:
         """Publish a message and wait for the acknowledgement, which does not name the server that sent it."""
         try:
-            answer = await self.request(_subject(key), element)
+            # The body repeats the key, so that `bit-rot` can find the record.
+            answer = await self.request(_subject(key), {"key": key, "element": element})
         except NoRespondersError as error:
             raise await self._failure("the stream has no leader") from error
         if not answer.get("seq"):
@@ -141,7 +142,7 @@ class NatsClient:
                 headers = message.headers or {}
                 match headers.get("Status"):
                     case None:
-                        elements.append(int(message.data))
+                        elements.append(json.loads(message.data)["element"])
                         sequence = int(headers["Nats-Sequence"]) + 1
                         ask = "Nats-Num-Pending" not in headers
                     case "204":  # the end of a batch

@@ -8,6 +8,7 @@ import contextlib
 import logging
 from collections.abc import Sequence
 from typing import Any
+from urllib.parse import quote
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
@@ -216,4 +217,5 @@ class ZooKeeperSystem(SystemWithBuild):
 
 
 def _path(key: str) -> str:
-    return f"/{key.encode().hex()}"
+    """Return the znode of a list. An ordinary key stays readable, so that `bit-rot` can find its records."""
+    return f"/key-{quote(key, safe='')}"

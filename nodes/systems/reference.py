@@ -630,9 +630,10 @@ async def _operating(client: StoreClient, what: str) -> AsyncIterator[None]:
     """Translate the errors of an operator's requests, and close the client afterward."""
     try:
         yield
-    except Exception as error:
-        kind = api.OperationFailed if isinstance(error, RefusedError) else NodeError
-        raise kind(f"{what}: {str(error) or type(error).__name__}") from error
+    except RefusedError as error:
+        raise api.OperationFailed(f"{what}: {error}") from error
+    except UnknownError as error:
+        raise NodeError(f"{what}: {error}") from error
     finally:
         await client.close()
 

@@ -23,6 +23,7 @@ from harness.api import server_failures
 from harness.api.checker import Operation, RecordedRun, Uncertainty
 from harness.api.injection import Effect, Injection
 from harness.api.machine import UnexpectedExit
+from harness.api.runbook import erasures
 from harness.record.recording import Recording
 from harness.record.result import LogQuote, Resemblance, RootCause, ranges
 from harness.scenario.builtin import known_issues
@@ -163,7 +164,11 @@ class _Match:
             return is_absence and signature.outage
         if signature.last_line and re.search(signature.last_line, server_exit.last_line):
             return True
-        if server_exit.node != self._events[0].node:
+        first = self._events[0]
+        erased_ns = erasures(self._run.injections, first.node)
+        if server_exit.node != first.node or any(
+            first.at_ns < at_ns < server_exit.at_ns for at_ns in erased_ns
+        ):
             return False
         if is_absence:
             return signature.outage and self._explains_crash_loop(server_exit)
@@ -215,8 +220,8 @@ def _ended_during(operation: Operation, fault: Injection) -> bool:
 
 
 def _completed(ids: str, run: RecordedRun) -> list[Operation]:
-    wanted = {id_ for part in ranges(ids) for id_ in part}
-    return [op for op in run.history if op.id in wanted and op.return_ns is not None]
+    operations = run.history.with_ids(id_ for part in ranges(ids) for id_ in part)
+    return [operation for operation in operations if operation.return_ns is not None]
 
 
 def _is_outage(cause: RootCause) -> bool:

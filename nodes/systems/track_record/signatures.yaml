@@ -195,6 +195,21 @@ redis-zeros-after-a-power-cut:
     its replicas, which stopped replicating.
   fix: No fix is known. The replicas report error 1236, for which you can monitor their logs.
 
+13h-mariadb-reconnect-deadlock:
+  systems: [mariadb]
+  seen_in: MariaDB 10.11.19
+  settings: {rpl_semi_sync_master_enabled: "ON"}
+  events:
+    - log: Start semi-sync binlog_dump to slave
+    - {faults: [kill, power-cut, stop, partition, pause], node: any}
+    - {log: "Slave I/O thread: connected to master|replication resumed", node: second}
+    - {log: "error (re)?connecting to master .*waiting for initial communication packet", node: second, quoted: true}
+  unless_between: Start binlog_dump  # the primary accepted the replica, but never began to send its log
+  outage: true
+  cause: A replica reconnected while the primary still had its former connection. The primary deadlocked while it ended
+    that one, so replication, commits and new connections stopped.
+  fix: No fix is known. Monitor whether the primary accepts new connections.
+
 mariadb-relay-log-missing:
   systems: [mariadb]
   seen_in: MariaDB 10.11.19

@@ -68,6 +68,8 @@ def resemblance(
             fault = Injection(id=at_s, fault=text, targets=(node,), from_ns=at_s * SECOND_NS, injected=shown)
             if text == "flush-stall":
                 fault = replace(fault, effects=(Effect.FLUSHES_STALLED,), until_ns=(at_s + 2) * SECOND_NS)
+            if text == "disk-loss":
+                fault = replace(fault, effects=(Effect.DISK_LOST,))
             injections.append(replace(fault, injected_ns=fault.from_ns + 3 * SECOND_NS // 2))
     writes = [
         Operation(
@@ -477,3 +479,41 @@ def test_a_shutdown_of_mysql_explains_only_the_commits_that_were_waiting(tmp_pat
     settings = {"sync_binlog": "1", "innodb_flush_log_at_trx_commit": "1", "sync_relay_log": "1"}
     name = recognize(tmp_path, (f"n1 {fault}", line), replace(LOSS, lost=lost), "mysql", settings)
     assert name == ("mysql-shutdown-acknowledges-waiting-commits" if matches else None)
+
+
+@pytest.mark.parametrize(
+    ("between", "name"),
+    [
+        ("n2 disk-loss", "redis-log-trusted-after-a-failed-flush"),
+        ("n1 disk-loss", "redis-zeros-after-a-power-cut"),
+    ],
+)
+def test_an_issue_does_not_explain_an_exit_after_its_disk_was_erased(tmp_path, between, name):
+    refusal = "n1 # Bad file format reading the append only file appendonly.aof.11.incr.aof: make a backup"
+    first = (FLUSH, "n1 # Can't persist AOF for fsync error", CUT, refusal)
+    loop = ended("n1", 17, "Bad file format", "failed-recovery")
+    events = (*first, between, CUT, refusal)
+    settings = {"appendfsync": "always"}
+    assert recognize(tmp_path, events, loop["cause"], "redis", settings, exits=loop["exits"]) == name
+
+
+@pytest.mark.parametrize(
+    ("answer", "matches"),
+    [
+        ("n1 [Note] Stop semi-sync binlog_dump to slave (server_id: 3)", True),
+        ("n1 [Note] Start binlog_dump to slave_server(3), pos(, 4), using_gtid(1)", False),
+    ],
+)
+def test_a_silent_primary_is_deadlocked_only_if_it_never_served_a_replica_that_it_accepted(
+    tmp_path, answer, matches
+):
+    events = (
+        "n1 [Note] Start semi-sync binlog_dump to slave (server_id: 3), pos(./binlog.000001, 4)",
+        "n3 power-cut",
+        "n3 [Note] Slave I/O thread: connected to master 'operator@10.77.0.1:3306',replication starts at GTID",
+        answer,
+        "n3 [ERROR] Slave I/O: error reconnecting to master 'operator@10.77.0.1:3306' - retry-time: 1  message: "
+        "Lost connection to server at 'waiting for initial communication packet', system error: 110",
+    )
+    name = recognize(tmp_path, events, OUTAGE, "mariadb", {"rpl_semi_sync_master_enabled": "ON"})
+    assert (name == "13h-mariadb-reconnect-deadlock") is matches

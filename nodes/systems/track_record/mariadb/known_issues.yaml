@@ -91,8 +91,7 @@
 13h-mariadb-reconnect-deadlock:
   setting: semi-sync, no timeout, slave_net_timeout=4, one replica
   fault: the primary is isolated from its replica five times
-  documented: A replica reconnects after slave_net_timeout. But two threads of the primary then wait for each other.
-    Replication stops, and so do writes.
+  shows: 13h-mariadb-reconnect-deadlock
   source: https://mariadb.com/kb/en/replication-and-binary-log-system-variables/#slave_net_timeout
   verdict: failed
   checker: liveness

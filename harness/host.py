@@ -6,6 +6,7 @@ it raises MemoryError, which lets the analysis of a large history give up instea
 
 import contextlib
 import functools
+import gc
 import importlib.util
 import math
 import os
@@ -204,3 +205,14 @@ def _kilobytes(path: Path, name: str) -> int:
             if line.startswith(name):
                 return int(line.split()[1])
     raise OSError(f"{path} has no line {name}")
+
+
+@contextlib.contextmanager
+def rare_garbage_collection() -> Iterator[None]:
+    """Save time in a block that creates many objects which live until it ends. It must not drive any clients."""
+    usual = gc.get_threshold()
+    gc.set_threshold(500_000, *usual[1:])
+    try:
+        yield
+    finally:
+        gc.set_threshold(*usual)

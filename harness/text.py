@@ -118,6 +118,8 @@ def visible(value: object) -> object:
 
 def brief(text: str) -> str:
     """Shorten long words, such as keys and values, and long runs of punctuation. A `--set` option stays whole."""
+    if max(map(len, text.split(" "))) <= LONGEST_WORD and not _PADDING.search(text):
+        return text
     return _OPTION_OR_WORD.sub(lambda match: match["option"] or _brief(match[0]), text)
 
 

@@ -37,6 +37,7 @@ After the last heal, the harness waits for up to `run.recovery_s` seconds, and r
 
 from collections.abc import Sequence
 
+from checkers.evidence.facts import facts_of
 from checkers.evidence.restarts import exits_ns, restarts_of
 from checkers.evidence.text import at, fault_line, names
 from harness.api import runbook, server_failures
@@ -54,7 +55,6 @@ from harness.api.checker import (
     Injection,
     LossSite,
     NodeEvent,
-    Outcome,
     RecordedRun,
     Started,
     SteppedDown,
@@ -320,9 +320,8 @@ def _diagnosis(run: RecordedRun, clause: str, title: str, faults: Sequence[Injec
 
 def _last_acknowledgement_ns(run: RecordedRun) -> int:
     """Return when the last write was acknowledged while the clients ran, or 0 if none was."""
-    answered = (operation for operation in run.history if operation.outcome is Outcome.OK)
-    returns_ns = (operation.return_ns or 0 for operation in answered if run.workload.writes(operation))
-    return max((at_ns for at_ns in returns_ns if at_ns <= run.stopped_ns), default=0)
+    ledger = facts_of(run).ledger
+    return int(ledger.return_ns[ledger.acknowledged() & (ledger.return_ns <= run.stopped_ns)].max(initial=0))
 
 
 def _describe_stuck_state(run: RecordedRun) -> str:

@@ -23,10 +23,10 @@ from msgspec import Struct
 
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import elements_of, increments
-from checkers.evidence.ledger import LedgerRow, appended_keys
-from harness.api.checker import Outcome, RecordedRun, is_final_read
+from checkers.evidence.ledger import LedgerRow
+from harness.api.checker import RecordedRun, is_final_read
 from harness.api.workload import DELETED
-from harness.history.history import OK
+from harness.history.history import INFO, OK
 
 Views = Mapping[str, Any]
 """The view of one key on each node."""
@@ -90,7 +90,7 @@ def compare_nodes(facts: RunFacts) -> Comparison:
     """Compare the final reads of all data nodes."""
     views = _final_views(facts)
     unread = Counter(node for node in facts.contract.nodes for shown in views.values() if node not in shown)
-    lists = {key for operation in facts.history for key in appended_keys(operation)}
+    lists = facts.ledger.lists
     differing = [key for key, shown in views.items() if not _are_equal(shown, ordered=key in lists)]
     if not differing:
         return Comparison(views=views, unread=unread, divergences=(), unproved_keys=(), unknown_keys=())
@@ -113,7 +113,7 @@ def compare_nodes(facts: RunFacts) -> Comparison:
 def _final_views(run: RecordedRun) -> dict[str, dict[str, Any]]:
     """Return the final value of each key on each node. If a key was read repeatedly, use the last result."""
     views: dict[str, dict[str, Any]] = {}
-    for read in run.history:
+    for read in run.history.select(run.history.columns.call_ns >= run.final_reads_ns):
         if read.node in run.contract.nodes and is_final_read(
             read, node=read.node, stopped_ns=run.final_reads_ns
         ):
@@ -143,13 +143,12 @@ def _unknown_outcomes(run: RecordedRun) -> tuple[Mapping[str, set[int]], set[str
     """
     values = defaultdict[str, set[int]](set)
     keys = set[str]()
-    for operation in run.history:
-        if operation.outcome is Outcome.INFO:
-            for key, value in run.workload.writes(operation):
-                values[key].add(value)
-                if value == DELETED:
-                    keys.add(key)
-            keys.update(key for key, _ in increments(operation))
+    for operation in run.history.select(run.history.columns.outcome == INFO):
+        for key, value in run.workload.writes(operation):
+            values[key].add(value)
+            if value == DELETED:
+                keys.add(key)
+        keys.update(key for key, _ in increments(operation))
     return values, keys
 
 

@@ -34,7 +34,6 @@ from msgspec import Struct
 
 from checkers.durability import restores
 from checkers.durability.classification import LossStatus
-from checkers.evidence.arrays import Mask
 from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts, facts_of
 from checkers.evidence.fault_effects import FOREVER
@@ -56,6 +55,7 @@ from harness.api.checker import (
 from harness.api.progress import NODE_READS, NodeReading
 from harness.api.suspects import Lead
 from harness.api.workload import DELETED, TEMPORARY
+from harness.history.columns import Mask
 from harness.text import plural
 
 _ANOMALY = "a node showed a deleted key or a hole"

@@ -18,8 +18,9 @@ of a replica, even if their node is the primary. A client is identified by the `
 A write *survives* if it is in the final state, which is the data read from the primary at the end of the run.
 `surviving.before(key, t)` returns the surviving writes to a key that were acknowledged strictly before t.
 
-An *anomaly* is a read that contradicts one of the five guarantees. `_Clients.observe` finds the anomalies of each
-read. An anomaly is a *violation* unless `_permitting_rule` returns a rule for it.
+An *anomaly* is a read that contradicts one of the five guarantees. `_Clients.anomalies` finds those of each read
+that is not *current* (see `OrdinaryReads`). An anomaly is a *violation* unless `_permitting_rule` returns a rule
+for it.
 
 The old primary is *fenced* if it acknowledges no new write after its successor has acknowledged one. This is
 checked by the epoch (Raft's term) of each write. See `_late_acknowledgements`.
@@ -39,6 +40,7 @@ from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts, facts_of
 from checkers.evidence.fault_effects import FOREVER
 from checkers.evidence.ledger import Ledger, LedgerRow, keys_read
+from checkers.evidence.ordinary_reads import KEYED_READS, OrdinaryReads
 from checkers.evidence.read_guarantees import ReadGuarantees
 from checkers.evidence.surviving_writes import (
     SurvivingWrite,
@@ -60,6 +62,7 @@ from harness.api.checker import (
     result_of,
     violation,
 )
+from harness.history.columns import Mask
 from harness.text import plural
 
 EXPLANATIONS = 5
@@ -105,23 +108,28 @@ class Sessions(Checker):
             return result
         facts = facts_of(run)
         surviving = SurvivingWrites(facts)
-        clients = _Clients(run, surviving)
-        counts = Counter[str]()
+        columns = run.history.columns
+        reads = _client_reads(run)
+        of_replicas = reads & ~columns.named("get")
+        counts = +Counter(
+            primary_reads=int((reads & ~of_replicas).sum()), replica_reads=int(of_replicas.sum())
+        )
         permitted = Counter[tuple[str, Rule]]()
-        lags_ns: dict[str, list[int]] = defaultdict(list)
+        lag_by_read_ns = {}
         violations = []
-        for read in _client_reads(run):
-            shown = _surviving_values(run, surviving, read)
+        for read, anomalies, lag_ns in _examine(facts, surviving, reads):
             role = "primary" if read.f == "get" else "replica"
-            counts[f"{role}_reads"] += 1
-            for anomaly, rule in _one_per_guarantee(facts, read, clients.observe(read, shown)):
+            lag_by_read_ns[read.id] = lag_ns
+            for anomaly, rule in _one_per_guarantee(facts, read, anomalies):
                 counts[f"{role}_{anomaly.guarantee.name.lower()}"] += 1
                 if rule:
                     permitted[f"a read missed {anomaly.guarantee.value}", rule] += 1
                 else:
                     violations.append((read, anomaly))
-            if role == "replica" and read.node is not None:
-                lags_ns[read.node].append(_lag_ns(surviving, read, shown))
+        lags_ns: dict[str, list[int]] = defaultdict(list)
+        for node, id_ in zip(columns.node[of_replicas], columns.id[of_replicas].tolist(), strict=True):
+            if node is not None:
+                lags_ns[node].append(lag_by_read_ns.get(id_, 0))
 
         # Fencing is checked from the writes alone. Each pair begins with the ledger row of the late write.
         late_pairs, epoch_overlap_ns = _late_acknowledgements(facts.ledger)
@@ -153,6 +161,21 @@ class Sessions(Checker):
         return unless_unread(run, result)
 
 
+def _examine(
+    facts: RunFacts, surviving: SurvivingWrites, reads: Mask
+) -> Iterator[tuple[Operation, Iterable[_Anomaly], int]]:
+    """Yield each of the reads that is not current, with its anomalies and its lag in nanoseconds."""
+    ordinary = facts.derived(OrdinaryReads)
+    examined = reads & ordinary.possibly_stale
+    relevant = examined | (reads & ordinary.ahead_of(examined))
+    clients = _Clients(facts, surviving, facts.history.select(relevant))
+    for read, is_examined in zip(facts.history.select(relevant), examined[relevant], strict=True):
+        shown = _surviving_values(facts, surviving, read)
+        if is_examined:
+            yield read, clients.anomalies(read, shown), _lag_ns(surviving, read, shown)
+        clients.remember(read, shown)
+
+
 def _one_per_guarantee(
     facts: RunFacts, read: Operation, anomalies: Iterable[_Anomaly]
 ) -> Iterable[tuple[_Anomaly, Rule | None]]:
@@ -182,37 +205,37 @@ def _permitting_rule(facts: RunFacts, read: Operation, anomaly: _Anomaly) -> Rul
 
 
 class _Clients:
-    """Tracks what each client has read. Pass the reads to `observe` in the order in which they returned."""
+    """Tracks what each client has read. Pass the `reads` to `remember` in the order in which they returned."""
 
-    def __init__(self, run: RecordedRun, surviving: SurvivingWrites) -> None:
+    def __init__(self, run: RecordedRun, surviving: SurvivingWrites, reads: Iterable[Operation]) -> None:
         self._rules = run.contract.reads
         self._surviving = surviving
-        self._last_read_ids = {key: read.id for read in _client_reads(run) for key in keys_read(read)}
+        self._last_read_ids = {key: read.id for read in reads for key in keys_read(read)}
         """The last read of each key. After that read, the key's data is deleted to save memory."""
         self._first_reads: dict[str, dict[int, dict[int, tuple[int, int]]]] = defaultdict(dict)
         """Maps a key, a client and a value to the return time and id of the client's first read of that value."""
         self._seen_by_any: dict[str, set[int]] = defaultdict(set)
         """The values of each key that any client has read so far."""
 
-    def observe(self, read: Operation, shown: _Shown) -> Iterable[_Anomaly]:
-        """Return the anomalies of a read, and remember what the read showed."""
-        anomalies = (*self._missed_own_past(read, shown), *self._missed_predecessors(shown))
-        return_ns = read.end_ns
-        time_and_id = (return_ns, read.id)
+    def anomalies(self, read: Operation, shown: _Shown) -> Iterable[_Anomaly]:
+        """Return the anomalies of a read that has not yet been remembered."""
+        return (*self._missed_own_past(read, shown), *self._missed_predecessors(shown))
+
+    def remember(self, read: Operation, shown: _Shown) -> None:
+        """Note what a read has shown."""
         may_show_pending = (self._rules.replicas_show_pending_writes and read.f != "get") or (
             self._rules.peek_shows_pending_writes and read.f == "peek"
         )
         for key, values in shown.items():
             self._seen_by_any[key] |= values
             first_reads = self._first_reads[key].setdefault(read.process, {})
-            writes = self._surviving.of(key).by_value
-            for value in values.difference(first_reads):
-                # If this read may show unacknowledged writes, remember only the acknowledged ones.
-                if not may_show_pending or writes[value].return_ns <= return_ns:
-                    first_reads[value] = time_and_id
+            new_values = values.difference(first_reads)
+            if may_show_pending:  # remember only the acknowledged writes
+                writes = self._surviving.of(key).by_value
+                new_values = {value for value in new_values if writes[value].return_ns <= read.end_ns}
+            first_reads.update(dict.fromkeys(new_values, (read.end_ns, read.id)))
             if self._last_read_ids[key] == read.id:
                 del self._first_reads[key], self._seen_by_any[key]
-        return anomalies
 
     def _missed_own_past(self, read: Operation, shown: _Shown) -> Iterator[_Anomaly]:
         """Yield the anomalies of "read your writes" and "monotonic reads" in one read."""
@@ -282,20 +305,19 @@ class _Clients:
                 yield self._surviving.of(key).by_value[value], read_id
 
 
-def _client_reads(run: RecordedRun) -> Iterator[Operation]:
-    """Yield the clients' answered reads. Transactions are left out, because they may read their own writes."""
-    for op in run.history.answered("get", "get_within", "peek"):
-        # The harness's own operations have a negative `process`. `stopped_ns` is when the clients stopped.
-        if op.process >= 0 and 0 <= op.call_ns < run.stopped_ns and keys_read(op):
-            yield op
+def _client_reads(run: RecordedRun) -> Mask:
+    """Return the clients' answered reads. Transactions are left out, because they may read their own writes."""
+    columns = run.history.columns
+    # The harness's own operations have a negative `process`. `stopped_ns` is when the clients stopped.
+    by_clients = (columns.process >= 0) & (columns.call_ns >= 0) & (columns.call_ns < run.stopped_ns)
+    return by_clients & columns.named(*KEYED_READS) & facts_of(run).derived(OrdinaryReads).has_key
 
 
 def _surviving_values(run: RecordedRun, surviving: SurvivingWrites, read: Operation) -> _Shown:
     shown = {key: set[int]() for key in keys_read(read)}
-    survived = {key: surviving.of(key).by_value for key in shown}
-    for key, value in run.workload.sees(read):
-        if value in survived.get(key, ()):
-            shown[key].add(value)
+    for key, values in run.workload.sees_by_key(read):
+        if key in shown:
+            shown[key].update(filter(surviving.of(key).by_value.__contains__, values))
     return shown
 
 

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from checkers.evidence.exemptions import Rule, exemptions_of
 from checkers.evidence.facts import RunFacts, facts_of
+from checkers.evidence.ordinary_reads import OrdinaryReads
 from checkers.evidence.read_guarantees import ReadGuarantees
 from checkers.evidence.surviving_writes import (
     SurvivingWrite,
@@ -61,18 +62,17 @@ class Recency(Checker):
             return not_applicable(self.name, "without leases an old primary may answer reads")
         if result := without_final_state(self.name, run):
             return result
-        answered = run.history.answered("get")
+        answered = _count_answered(run, "get")
         fruitless = [delete for delete in run.history.answered("delete") if not run.workload.writes(delete)]
         if not (answered or fruitless):
             return not_applicable(self.name, "the primary answered no read")
         facts = facts_of(run)
         surviving = SurvivingWrites(facts)
-        answered += _as_reads(fruitless, surviving)
-        misses = (
-            (read, write) for read in answered for write in surviving.missed(read, before_ns=read.call_ns)
-        )
+        empty_reads = _as_reads(fruitless, surviving)
+        reads = (*_possibly_stale(facts, "get"), *empty_reads)
+        misses = ((read, write) for read in reads for write in surviving.missed(read, before_ns=read.call_ns))
         stale, exemptions = _apply_rules(misses, facts.derived(ReadGuarantees).rule_for_stale_read)
-        reads_checked = plural(len(answered), "read")
+        reads_checked = plural(answered + len(empty_reads), "read")
         if not stale:
             summary = f"{reads_checked} showed every earlier write that survived{_except(exemptions)}"
             return unless_unread(run, result_of(self.name, summary, exemptions=exemptions))
@@ -83,6 +83,17 @@ class Recency(Checker):
         count = len({read.id for read, _ in stale})
         summary = f"of {reads_checked}, {count} missed an earlier acknowledged write"
         return result_of(self.name, summary, findings, exemptions=exemptions)
+
+
+def _count_answered(run: RecordedRun, name: str) -> int:
+    columns = run.history.columns
+    return int((columns.named(name) & columns.answered).sum())
+
+
+def _possibly_stale(facts: RunFacts, name: str) -> Iterator[Operation]:
+    return facts.history.select(
+        facts.history.columns.named(name) & facts.derived(OrdinaryReads).possibly_stale
+    )
 
 
 def _as_reads(deletes: Iterable[Operation], surviving: SurvivingWrites) -> list[Operation]:
@@ -142,7 +153,7 @@ class Staleness(Checker):
     name = "staleness"
 
     def check(self, run: RecordedRun) -> CheckResult:
-        answered = run.history.answered("get_within")
+        answered = _count_answered(run, "get_within")
         if not answered:
             return not_applicable(self.name, "no bounded read was answered")
         if run.contract.replica_reads is not Reads.BOUNDED:
@@ -151,10 +162,10 @@ class Staleness(Checker):
             return result
         facts = facts_of(run)
         surviving = SurvivingWrites(facts)
-        reads_checked = plural(len(answered), "bounded read")
+        reads_checked = plural(answered, "bounded read")
         misses = (
             (read, write)
-            for read in answered
+            for read in _possibly_stale(facts, "get_within")
             for write in surviving.missed(read, before_ns=read.call_ns - round(_bound_ns(read) * (1 + DRIFT)))
         )
         stale, exemptions = _apply_rules(misses, facts.derived(ReadGuarantees).rule_for_exceeded_bound)

@@ -26,7 +26,6 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from checkers.evidence.arrays import Mask
 from checkers.evidence.copy_holders import Copies, Holders, count_copies
 from checkers.evidence.exemptions import Rule
 from checkers.evidence.facts import RunFacts, facts_of
@@ -46,6 +45,7 @@ from harness.api.checker import (
     not_applicable,
     result_of,
 )
+from harness.history.columns import Mask
 from harness.text import plural
 
 EXPLANATIONS = 10

@@ -172,7 +172,7 @@ def _find_applied_failed_writes(facts: RunFacts) -> Iterator[_WrongValue]:
 
 
 def _find_unwritten_values(facts: RunFacts) -> Iterator[_WrongValue]:
-    for key, value in facts.ledger.unwritten:
+    for key, value in facts.ledger.index.unwritten:
         finding = violation(f"{key}={value} is in the final state, but nobody wrote it")
         yield _WrongValue(finding, key, None, f"{key}={value}, which no client wrote")
     anomalies = facts.derived(AnomalousReads)
@@ -191,7 +191,7 @@ def _repeated_elements(facts: RunFacts) -> Mapping[Element, Operation | None]:
     """Map each repeated element to the first read that showed it twice, or to None if two reads showed it once."""
     repeated = facts.derived(AnomalousReads).repeated
     if isinstance(facts.workload, SetWorkload):
-        return {**dict.fromkeys(facts.ledger.duplicates()), **repeated}
+        return {**dict.fromkeys(facts.ledger.index.duplicates), **repeated}
     return repeated
 
 

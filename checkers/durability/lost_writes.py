@@ -102,7 +102,7 @@ class Durability(Checker):
             losses = restores.add_statistics(facts, losses)
         summary = _summary(run, acknowledged, losses) + _missing_key_error(facts, rows)
         if run.state.reading.read_through:
-            statistics["duplicates"] = len(ledger.duplicates())
+            statistics["duplicates"] = len(ledger.index.duplicates)
             summary += f"; {plural(statistics['duplicates'], 'duplicate')}"
         if epoch_count := sum(len(part.epochs) for part in sampled):
             summary += f"; {epoch_count} epochs checked"

@@ -28,7 +28,6 @@ rejected its disk). An entry is identified by its epoch (Raft's term) and its of
 from collections.abc import Iterator, Sequence
 
 from checkers.durability.flushed_offsets import OffsetPair, comparable_restarts, unexplained_decreases
-from checkers.evidence.arrays import Mask
 from checkers.evidence.epochs import Lineage
 from checkers.evidence.facts import RunFacts, facts_of
 from checkers.evidence.missing_copies import DISK_ERROR
@@ -62,6 +61,7 @@ from harness.api.checker import (
 )
 from harness.api.injection import UNRELIABLE_DISK
 from harness.api.runbook import stopped_on_broken_disk
+from harness.history.columns import Mask
 from harness.text import plural
 
 _KIND_AFTER_EFFECT = {Effect.BIT_FLIPPED: "after-a-flipped-bit", Effect.DISK_FAILED: DISK_ERROR}

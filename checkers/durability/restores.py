@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from checkers.durability.black_box_evidence import WriteTrace
 from checkers.durability.classification import Classification, LossStatus, LostElement
 from checkers.durability.classifier import LossClassifier
-from checkers.evidence.arrays import Mask
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections, restored_ns
 from checkers.evidence.ledger import LedgerRow
@@ -39,6 +38,7 @@ from harness.api.checker import (
 )
 from harness.api.injection import DAMAGE, Restore
 from harness.api.losses import Losses, RestoreLosses, Rpo
+from harness.history.columns import Mask
 from harness.text import first_few, plural
 
 _KINDS = {

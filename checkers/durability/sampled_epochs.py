@@ -74,7 +74,6 @@ from harness.api.checker import (
 )
 from harness.api.injection import since_restore
 from harness.api.runbook import affected_nodes
-from harness.history.history import Outcome
 
 CLAUSE = "unique-epochs"
 
@@ -168,12 +167,12 @@ class SampledEpochs:
 
     def _acknowledged_write(self, period: _Period) -> bool:
         """Return whether the node acknowledged a write that certainly began and ended in its period as primary."""
-        return period.role is Role.PRIMARY and any(
-            period.first_ns + SAMPLE_NS <= operation.call_ns <= (operation.return_ns or 0) <= period.last_ns
-            and self._facts.workload.writes(operation)
-            for operation in self._facts.history
-            if operation.node == period.node and operation.outcome is Outcome.OK
-        )
+        ledger = self._facts.ledger
+        if period.role is not Role.PRIMARY or period.node not in ledger.nodes:
+            return False
+        by_node = ledger.acknowledged() & (ledger.node == ledger.nodes.index(period.node))
+        is_within = (ledger.call_ns >= period.first_ns + SAMPLE_NS) & (ledger.return_ns <= period.last_ns)
+        return bool((by_node & is_within).any())
 
     def _is_current(self, period: _Period) -> bool:
         """Return whether the node really was in the epoch that it showed, and not in a later one."""

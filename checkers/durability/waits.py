@@ -44,7 +44,6 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from checkers.evidence.arrays import Mask
 from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import RunFacts, facts_of
 from checkers.evidence.fault_effects import FOREVER, proven_interval
@@ -63,6 +62,7 @@ from harness.api.checker import (
     result_of,
 )
 from harness.api.configuration import Copy, MeasuredCopy, Measurement, detectable_percent
+from harness.history.columns import Mask
 
 SLOWER = 3
 """A write counts as blocked if a stall delays it by this many times the median latency of the idle system."""

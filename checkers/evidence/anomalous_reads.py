@@ -1,10 +1,11 @@
 """Finds reads that contradict the final state, which is the data read from the primary at the end of the run.
 
-`AnomalousReads` reads the history once, and collects four kinds of anomalies: an element that the final state
-lacks (`absent`), an element whose write failed (`refused`), an element that occurs twice in one list (`repeated`),
-and a list that contradicts the final order (`order_violations`). It gives no verdict. `dirty_reads` examines the
-first kind, and `checkers.durability.integrity` examines all four. The same pass fills `last_shown`, `reads`
-and `peeks`, which `checkers.durability.black_box_evidence` uses as evidence about lost writes.
+`AnomalousReads` examines the reads that are not *regular* (see `OrdinaryReads`), and collects four kinds of
+anomalies: an element that the final state lacks (`absent`), an element whose write failed (`refused`), an element
+that occurs twice in one list (`repeated`), and a list that contradicts the final order (`order_violations`). It
+gives no verdict. `dirty_reads` examines the first kind, and `checkers.durability.integrity` examines all four. It
+also fills `last_shown`, `reads` and `peeks`, which `checkers.durability.black_box_evidence` uses as evidence about
+lost writes.
 
 An *element* is one value written to one key. A `get` is a read from the primary, and a `peek` is a read from a
 node that the client chooses.
@@ -19,9 +20,10 @@ from msgspec import Struct
 from checkers.evidence.exemptions import Rule
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.ledger import keys_read
+from checkers.evidence.ordinary_reads import OrdinaryReads
 from checkers.evidence.read_guarantees import ReadGuarantees
 from checkers.evidence.surviving_writes import SurvivingWrites
-from harness.api.checker import Element, Operation, Outcome
+from harness.api.checker import Element, Operation
 from harness.api.workload import DELETED
 from harness.history.history import FAIL
 
@@ -60,7 +62,9 @@ class AnomalousReads:
         only the reads that show the key are included."""
         self.peeks: dict[str, list[Peek]] = defaultdict(list)
         """For each list that lacks a write in the final state, its peeks while the clients worked."""
-        self.any_shown = False
+        ordinary = facts.derived(OrdinaryReads)
+        is_early = facts.history.columns.call_ns < facts.stopped_ns
+        self.any_shown = bool((ordinary.shows_anything & is_early).any())
         """Whether any read returned an element while the workload was still running."""
         self.absent_read_ids = array("q")
         """The ids of all reads that showed an `absent` element."""
@@ -75,41 +79,44 @@ class AnomalousReads:
         self._failed_values: dict[str, set[int]] = {}
         for write in facts.ledger.writes(facts.ledger.outcome == FAIL):
             self._failed_values.setdefault(write.key, set()).add(write.value)
+        self._erased_keys = facts.ledger.keys_of(facts.ledger.erased)
+        for read in facts.history.select(ordinary.irregular):
+            for key, values in self._shown(read).items():
+                self._examine_key(key, values, read)
+        self._record_reads_of_missing_writes()
+
+    def _shown(self, read: Operation) -> dict[str, list[int]]:
+        """Return the values of each key for which a read returned any."""
+        return {key: values for key, values in self._facts.workload.sees_by_key(read) if values}
+
+    def _record_reads_of_missing_writes(self) -> None:
+        facts = self._facts
         ledger = facts.ledger
-        keys_with_missing_writes = ledger.keys_of(ledger.missing())
+        incomplete_keys = ledger.keys_of(ledger.missing())
+        if not incomplete_keys:
+            return
         revived_keys = ledger.keys_of(ledger.lost() & (ledger.value == DELETED))
-        self._erased_keys = ledger.keys_of(ledger.erased)
         promoted = {node for injection in facts.promotions for node in injection.targets}
-        for operation in facts.history:
-            if operation.outcome is not Outcome.OK:
-                continue
-            shown: dict[str, list[int]] = {}
-            for key, value in facts.workload.sees(operation):
-                shown.setdefault(key, []).append(value)
-            primary_reads = ("get", "peek") if operation.node in promoted else ("get",)
-            if keys_with_missing_writes and operation.node and operation.f in primary_reads:
-                for key in keys_with_missing_writes.intersection(keys_read(operation)):
+        reads = facts.derived(OrdinaryReads).of_keys(incomplete_keys) & facts.history.columns.named(
+            "get", "peek"
+        )
+        for read in facts.history.select(reads):
+            keys = incomplete_keys.intersection(keys_read(read))
+            shown = self._shown(read)
+            if read.node and (read.f == "get" or read.node in promoted):
+                for key in keys:
                     if key in shown or key not in revived_keys:
-                        self.reads[operation.node, key].append(operation)
-            if keys_with_missing_writes and operation.f == "peek":
-                self._record_peek(
-                    keys_with_missing_writes.intersection(keys_read(operation)), shown, operation
-                )
-            if revived_keys and operation.f == "peek":
-                self._record_applied_deletes(
-                    revived_keys.intersection(keys_read(operation)), shown, operation
-                )
-            if shown and operation.call_ns < facts.stopped_ns:
-                self.any_shown = True
-            for key, values in shown.items():
-                self._examine_key(key, values, operation)
+                        self.reads[read.node, key].append(read)
+            if read.f == "peek":
+                self._record_peek(keys, shown, read)
+                self._record_applied_deletes(keys & revived_keys, shown, read)
 
     def _record_peek(self, keys: Iterable[str], shown: Mapping[str, list[int]], read: Operation) -> None:
         lists = [key for key in keys if key in self._facts.ledger.lists]
         if not lists or read.call_ns >= (self._facts.state.workload.stopped_ns or self._facts.stopped_ns):
             return
-        writes = (self._surviving.of(key).by_value.get(values[-1]) for key, values in shown.items())
-        peek = Peek(read, max((write.call_ns for write in writes if write), default=0))
+        calls_ns = (self._surviving.call_ns(key, values[-1]) for key, values in shown.items())
+        peek = Peek(read, max(calls_ns, default=0))
         for key in lists:
             self.peeks[key].append(peek)
 

@@ -65,7 +65,6 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from checkers.evidence.arrays import Ints, Mask
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import proven_interval, sole_member_intervals
 from checkers.evidence.ledger import LedgerRow
@@ -73,6 +72,7 @@ from checkers.evidence.node_events import NEVER
 from checkers.evidence.primaries import Terms
 from checkers.evidence.recovered_logs import missing_after_restart
 from harness.api.checker import CLIENTS, Contract, Effect, Link, Medium, Mode, Role
+from harness.history.columns import Ints, Mask
 
 Nodes = frozenset[str]
 

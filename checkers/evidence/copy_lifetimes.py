@@ -11,12 +11,12 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from checkers.evidence.arrays import Ints
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import Destruction
 from checkers.evidence.node_events import NEVER
 from harness.api.checker import Medium
 from harness.api.copies import Copy, CopyLoss
+from harness.history.columns import Ints
 
 
 class _Incident(Struct, frozen=True, kw_only=True):

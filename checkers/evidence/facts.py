@@ -20,7 +20,6 @@ from itertools import zip_longest
 import numpy as np
 from msgspec.structs import asdict, replace
 
-from checkers.evidence.arrays import Ints, Mask
 from checkers.evidence.epochs import ENDLESS, Lineage
 from checkers.evidence.fault_effects import (
     FOREVER,
@@ -35,6 +34,7 @@ from checkers.evidence.ledger import Ledger, LedgerRow, read_ledger
 from checkers.evidence.node_events import NodeEventIndex
 from harness.api.checker import Cause, Effect, Elected, Injection, Reads, RecordedRun, Stored
 from harness.api.steps import MOST_ADVANCED
+from harness.history.columns import Ints, Mask
 
 
 class RunFacts(RecordedRun, frozen=True, kw_only=True):

@@ -11,22 +11,19 @@ because the key would also be absent if both had been lost, so they never show t
 With the workload `set`, the final state is the combined result of the final reads through all nodes.
 """
 
-from array import array
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import compress
 
 import numpy as np
 from msgspec import Struct
 from numpy.typing import NDArray
 
-from checkers.evidence.arrays import Ints, Mask
+from checkers.evidence.final_index import FinalIndex, index_final_state
 from harness.api.checker import Element, Operation, RecordedRun, is_final_read
 from harness.api.workload import DELETED, SetWorkload
-from harness.history.history import FAIL, OK, OUTCOMES
-
-_OF_REPLY = ("return_ns", "outcome", "epoch", "offset", "node", "degraded")
-_COLUMNS = ("key", "value", "id", "process", "call_ns", *_OF_REPLY)
-_CODES = {outcome: code for code, outcome in enumerate(OUTCOMES)}
+from harness.history.columns import Ints, Mask, Objects, Written, coded
+from harness.history.history import FAIL, OK, History
 
 
 class LedgerRow(Struct, frozen=True, kw_only=True):
@@ -95,8 +92,8 @@ class Ledger(Struct, frozen=True, kw_only=True):
     """Whether the final reads include the element's key."""
     final_reads: tuple[Operation, ...]
     final: Mapping[str, tuple[int, ...]]
-    unwritten: tuple[Element, ...]
-    """Elements of the final state that no client wrote."""
+    index: FinalIndex
+    """Where `final` has the element of each row."""
     key_errors: Mapping[str, str]
     """The final primary's error message for each key that no longer exists."""
     lists: frozenset[str]
@@ -132,11 +129,6 @@ class Ledger(Struct, frozen=True, kw_only=True):
     def lost(self) -> Mask:
         """Return the mask of acknowledged rows that the final reads should have shown, but did not."""
         return self.acknowledged() & self.covered & self.missing()
-
-    def duplicates(self) -> list[Element]:
-        """Return the elements that the final state contains more than once."""
-        counts = Counter((key, value) for key, values in self.final.items() for value in values)
-        return [element for element, count in counts.items() if count > 1]
 
     def unread(self) -> int:
         """Return the number of acknowledged operations that wrote a key which the final reads left out."""
@@ -177,52 +169,69 @@ class Ledger(Struct, frozen=True, kw_only=True):
 
 
 def read_ledger(run: RecordedRun) -> Ledger:
-    """Build the ledger in one pass over the history. Values must fit into 64 bits."""
-    keys = dict[str, int]()
-    nodes = dict[str, int]()
-    lists = set[str]()
-    reads = list[Operation]()
-    numbers = array("q")
-    for op in run.history:
-        if elements := run.workload.writes(op):
-            lists.update(appended_keys(op))
-            node = None if op.node is None else nodes.setdefault(op.node, len(nodes))
-            reply = (op.return_ns, _CODES[op.outcome], op.epoch, op.offset, node, op.degraded)
-            shared = [op.id, op.process, op.call_ns, *[-1 if field is None else field for field in reply]]
-            for key, value in elements:
-                numbers.fromlist([keys.setdefault(key, len(keys)), value, *shared])
-        elif is_final_read(op, node=run.final_primary, stopped_ns=run.final_reads_ns):
-            reads.append(op)
-    columns = {
-        name: np.asarray(numbers)[index :: len(_COLUMNS)].copy() for index, name in enumerate(_COLUMNS)
-    }
-    del numbers
-    final = {key: tuple(values) for read in reads for key, values in _shown(run, read).items()}
-    if isinstance(run.workload, SetWorkload):
-        reads, final = _combine_set_reads(run, run.workload)
-    present, unwritten = _compare(keys, columns["key"], columns["value"], final)
-    outcome = columns.pop("outcome").astype(np.int8)
-    degraded = columns.pop("degraded").astype(np.bool_)
-    key_was_read = np.array([key in final for key in keys], np.bool_)
-    key_is_absent = np.array([final.get(key) == () for key in keys], np.bool_)
-    deleted_keys = columns["key"][_possible_deletes(columns["value"], outcome, present)]
+    """Build the ledger from the history. Values must fit into 64 bits."""
+    history = run.history
+    columns = history.columns
+    written = history.written(run.workload.writes)
+    reads, final = _final_state(run)
+    index = index_final_state(final, written.keys, written.key, written.value)
+    present = index.place >= 0
+    outcome = columns.outcome[written.row]
+    epoch = columns.epoch[written.row]
+    nodes, node = _nodes(columns.node[written.row])
+    key_was_read = np.array([key in final for key in written.keys], np.bool_)
+    key_is_absent = np.array([final.get(key) == () for key in written.keys], np.bool_)
+    deleted_keys = written.key[_possible_deletes(written.value, outcome, present)]
     key_errors = {key: read.error for read in reads if read.error is not None for key in keys_read(read)}
     return Ledger(
-        keys=tuple(keys),
-        nodes=tuple(nodes),
+        keys=written.keys,
+        nodes=nodes,
+        id=columns.id[written.row],
+        process=columns.process[written.row],
+        key=written.key,
+        value=written.value,
+        call_ns=columns.call_ns[written.row],
+        return_ns=columns.return_ns[written.row],
         outcome=outcome,
-        degraded=degraded,
-        replied_epoch=columns["epoch"],
+        epoch=epoch,
+        replied_epoch=epoch,
+        offset=columns.offset[written.row],
+        node=node,
+        degraded=columns.degraded[written.row],
         present=present,
-        erased=key_is_absent[columns["key"]] & np.isin(columns["key"], deleted_keys),
-        covered=key_was_read[columns["key"]],
+        erased=key_is_absent[written.key] & np.isin(written.key, deleted_keys),
+        covered=key_was_read[written.key],
         final_reads=tuple(reads),
         final=final,
-        unwritten=unwritten,
+        index=index,
         key_errors=key_errors,
-        lists=frozenset(lists),
-        **columns,
+        lists=_lists(history, written),
     )
+
+
+def _final_state(run: RecordedRun) -> tuple[list[Operation], dict[str, tuple[int, ...]]]:
+    """Return the final reads, and the values that they show for each key."""
+    if isinstance(run.workload, SetWorkload):
+        return _combine_set_reads(run, run.workload)
+    peeks = run.history.select(run.history.columns.call_ns >= run.final_reads_ns)
+    reads = [
+        peek for peek in peeks if is_final_read(peek, node=run.final_primary, stopped_ns=run.final_reads_ns)
+    ]
+    return reads, {key: tuple(values) for read in reads for key, values in _shown(run, read).items()}
+
+
+def _nodes(named: Objects) -> tuple[tuple[str, ...], Ints]:
+    """Return the nodes that the writes name, and the index of each write's node, or -1."""
+    names, codes = coded([None, *named.tolist()])
+    return tuple(name for name in names if name is not None), codes[1:] - 1
+
+
+def _lists(history: History, written: Written) -> frozenset[str]:
+    """Return the keys that the operations append to."""
+    is_appended = np.zeros(len(written.keys), np.bool_)
+    is_appended[written.key[history.columns.named("append")[written.row]]] = True
+    steps = (step for transaction in history.called("txn") for step in transaction.args[0])
+    return frozenset((*compress(written.keys, is_appended), *(key for f, key, _ in steps if f == "append")))
 
 
 def _possible_deletes(value: Ints, outcome: NDArray[np.int8], present: Mask) -> Mask:
@@ -260,40 +269,9 @@ def keys_read(read: Operation) -> Sequence[str]:
 
 def _shown(run: RecordedRun, read: Operation) -> dict[str, list[int]]:
     values: dict[str, list[int]] = {str(key): [] for key in read.args[0]}
-    for key, value in run.workload.sees(read):
-        values.setdefault(key, []).append(value)
+    for key, shown in run.workload.sees_by_key(read):
+        values.setdefault(key, []).extend(shown)
     return values
-
-
-def appended_keys(operation: Operation) -> tuple[str, ...]:
-    """Return the keys of the lists that an operation appends to."""
-    if operation.f == "txn":
-        return tuple(key for f, key, _ in operation.args[0] if f == "append")
-    return (operation.args[0],) if operation.f == "append" else ()
-
-
-def _compare(
-    codes: Mapping[str, int], key: Ints, value: Ints, final: Mapping[str, tuple[int, ...]]
-) -> tuple[Mask, tuple[Element, ...]]:
-    """Return which written elements the final state contains, and its elements that nobody wrote."""
-    shown_key = array("q")
-    shown_value = array("q")
-    key_names = {codes.get(name, len(codes) + index): name for index, name in enumerate(final)}
-    for code, name in key_names.items():
-        shown_key.extend([code] * len(final[name]))
-        shown_value.extend(final[name])
-    values = np.array(shown_value, np.int64)
-    distinct, ranks = np.unique(np.concatenate([value, values]), return_inverse=True)
-    # Encode each pair of key and value as one integer, so that numpy can compare the two sets.
-    pairs = np.concatenate([key, np.array(shown_key, np.int64)]) * len(distinct) + ranks
-    written = pairs[: len(key)]
-    shown_pairs = pairs[len(key) :]
-    unwritten = tuple(
-        (key_names[shown_key[index]], shown_value[index])
-        for index in np.flatnonzero(~np.isin(shown_pairs, written)).tolist()
-    )
-    present: Mask = np.isin(written, shown_pairs)
-    return present, unwritten
 
 
 def _or_none(number: int) -> int | None:

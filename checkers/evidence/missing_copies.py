@@ -15,7 +15,6 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 from msgspec.structs import replace
 
-from checkers.evidence.arrays import Mask
 from checkers.evidence.copy_holders import Copies, Holders
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, active_injections
@@ -33,6 +32,7 @@ from harness.api.checker import (
     in_order,
 )
 from harness.api.suspects import Lead
+from harness.history.columns import Mask
 from harness.text import share_of
 
 DISK_ERROR = "after-a-disk-error"

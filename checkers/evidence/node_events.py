@@ -11,8 +11,8 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from checkers.evidence.arrays import Ints, Mask
 from harness.api.checker import Degraded, Medium, NodeEvent, Started, Stored, Truncated
+from harness.history.columns import Ints, Mask
 
 NEVER = (1 << 62) - 1
 """The time of an event that was not reported."""

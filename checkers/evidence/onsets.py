@@ -14,9 +14,10 @@ from operator import attrgetter
 from msgspec import Struct
 
 from checkers.evidence.facts import RunFacts
-from checkers.evidence.ledger import LedgerRow, keys_read
+from checkers.evidence.ledger import LedgerRow
+from checkers.evidence.ordinary_reads import OrdinaryReads
 from checkers.evidence.text import at
-from harness.api.checker import Outcome, RecordedRun, Role, StatusSample
+from harness.api.checker import RecordedRun, Role, StatusSample
 from harness.api.suspects import Lead, only_fault
 
 _MOST_WRITES = 20
@@ -60,11 +61,9 @@ def find_reversal(facts: RunFacts, nodes: Collection[str], write: LedgerRow) -> 
     """Return the first of the nodes' permanent losses of a write that their own reads had shown."""
     shown_ns: dict[str, int] = {}
     lacked_ns: dict[str, int] = {}
-    for read in facts.history:
+    for read in facts.history.select(facts.derived(OrdinaryReads).of_keys([write.key])):
         node = read.node
-        if node is None or node not in nodes or read.outcome is not Outcome.OK:
-            continue
-        if read.f not in ("get", "peek") or read.call_ns < write.end_ns or write.key not in keys_read(read):
+        if node is None or node not in nodes or read.f not in ("get", "peek") or read.call_ns < write.end_ns:
             continue
         values = [value for key, value in facts.workload.sees(read) if key == write.key]
         has_write = not values if write.is_delete else write.value in values
@@ -149,8 +148,8 @@ def first_gap(facts: RunFacts, node: str, missing: Sequence[LedgerRow]) -> tuple
         for row in facts.rows_of(key)
     }
     gaps = []
-    for read in facts.history:
-        if read.node != node or read.outcome is not Outcome.OK or read.return_ns is None:
+    for read in facts.history.select(facts.derived(OrdinaryReads).of_keys(by_key)):
+        if read.node != node or read.return_ns is None:
             continue
         shown = {element for element in facts.workload.sees(read) if element in calls_ns}
         newest_ns: dict[str, int] = {}

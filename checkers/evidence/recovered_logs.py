@@ -20,11 +20,11 @@ restart in any of these cases:
 
 import numpy as np
 
-from checkers.evidence.arrays import Ints, Mask
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, proven_interval
 from harness.api.checker import Effect, Medium, Started
 from harness.api.injection import UNRELIABLE_DISK
+from harness.history.columns import Ints, Mask
 
 
 def missing_after_restart(facts: RunFacts, rows: Ints, node: str) -> Mask:

@@ -46,9 +46,9 @@ import numpy as np
 from msgspec.structs import asdict, replace
 
 from checkers.evidence.anomalous_reads import AnomalousReads
-from checkers.evidence.arrays import Ints, Mask
 from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER, restored_ns
+from checkers.evidence.final_index import index_final_state
 from checkers.evidence.ledger import Ledger, keys_read
 from checkers.evidence.primaries import SAMPLE_NS, Terms
 from checkers.evidence.restarts import exits_ns, restarts_of
@@ -56,6 +56,7 @@ from harness.api.checker import Injection, Operation, Role
 from harness.api.injection import LogPosition
 from harness.api.run_state import Ending, Recovery
 from harness.api.workload import DELETED
+from harness.history.columns import Ints, Mask
 from harness.history.history import FAIL, INFO
 
 
@@ -160,6 +161,7 @@ class RestoredWrites:
             erased=~(present | self.gone),
             covered=present | self.gone,
             final={key: tuple(values) for key, values in final.items()},
+            index=index_final_state(final, ledger.keys, ledger.key, ledger.value),
             final_reads=tuple(self._reads_of_last_primary),
             key_errors={},
         )

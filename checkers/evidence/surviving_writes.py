@@ -37,6 +37,7 @@ from harness.api.checker import (
     inconclusive_result,
     not_applicable,
 )
+from harness.history.columns import Ints
 from harness.history.history import FAIL, OK
 from harness.text import plural
 
@@ -80,6 +81,12 @@ class SurvivingWrites:
         writes = self.of(key).acknowledged
         return writes[: bisect_left(writes, time_ns, key=attrgetter("return_ns"))]
 
+    def call_ns(self, key: str, value: int) -> int:
+        """Return when a surviving write was invoked, or 0 if there is no such write. The key is not cached."""
+        ledger = self._facts.ledger
+        rows = _surviving_rows(self._facts, key)
+        return int(ledger.call_ns[rows[ledger.value[rows] == value]].max(initial=0))
+
     def missed(self, read: Operation, *, before_ns: int) -> list[SurvivingWrite]:
         """Return the writes to the key of `read` that were acknowledged before `before_ns` but that it missed."""
         seen = {value for _, value in self._facts.workload.sees(read)}
@@ -100,10 +107,14 @@ class SurvivingWrites:
         return bool(dropped) if epoch is None else epoch in dropped
 
 
+def _surviving_rows(facts: RunFacts, key: str) -> Ints:
+    rows = facts.rows_of(key)
+    return rows[facts.ledger.present[rows] & (facts.ledger.outcome[rows] != FAIL)]
+
+
 def _key_writes(facts: RunFacts, key: str) -> KeyWrites:
     ledger = facts.ledger
-    rows = facts.rows_of(key)
-    rows = rows[ledger.present[rows] & (ledger.outcome[rows] != FAIL)]
+    rows = _surviving_rows(facts, key)
     columns = (
         ledger.value, ledger.process, ledger.call_ns, ledger.return_ns, ledger.replied_epoch, ledger.offset,
         ledger.id, ledger.node, ledger.outcome,

@@ -45,9 +45,9 @@ def _find_in_replies(recording: Recording) -> tuple[Corruption, ...]:
     # A request that names no node goes to the primary.
     only_primary = state.recovery.primaries[0] if len(state.recovery.primaries) == 1 else None
     last: dict[str, Operation] = {}
-    for operation in recording.history:
-        node = operation.node or state.recovery.primary or only_primary
-        if node and operation.process < 0 and operation.call_ns >= since_ns:
+    columns = recording.history.columns
+    for operation in recording.history.select((columns.process < 0) & (columns.call_ns >= since_ns)):
+        if node := operation.node or state.recovery.primary or only_primary:
             last[node] = operation
     patterns = (_CALLS_DATA_DAMAGED, *recording.system.corruption_messages)
     errors = {node: str(op.error) for node, op in last.items() if op.outcome is not Outcome.OK}

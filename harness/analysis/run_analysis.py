@@ -112,7 +112,11 @@ def analyze(recording: Recording, *, limits: Limits | None = None, live: bool = 
     limits = limits or Limits()
     killed = not live and not (recording.directory / RESULTS_FILE).exists()
     try:
-        with recording.explain_setting_errors(), host.limit(limits.memory_limit_mb or host.available_mb()):
+        with (
+            recording.explain_setting_errors(),
+            host.limit(limits.memory_limit_mb or host.available_mb()),
+            host.rare_garbage_collection(),
+        ):
             return _read_and_check(recording, state, limits, killed=killed)
     except MemoryError:  # a run that only just fits can exhaust the memory at any later step
         check = out_of_memory(READING, MemoryError("the recorded run does not fit"))
@@ -200,7 +204,7 @@ def build_recorded_run(recording: Recording, state: RunState, limits: Limits) ->
     scenario = recording.scenario
     stopped_ns = state.ending_ns
     if stopped_ns is None:
-        stopped_ns = max((op.return_ns or op.call_ns for op in recording.history), default=0)
+        stopped_ns = int(recording.history.columns.end_ns.max(initial=0))
     history = recording.history
     node_events = recording.reports
     if isinstance(recording.system, NodeEvents) and not node_events.complete:

@@ -17,21 +17,20 @@ of the writes during one named injection. Clients have process ids from 0 upward
 ones. The harness's writes can end a gap, but do not count toward the latency.
 """
 
-from array import array
 from collections.abc import Callable, Iterator, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
 lazy import numpy as np
-lazy from numpy.typing import NDArray
 
 from harness.api.injection import Injection
 from harness.api.run_state import RunState
-from harness.api.workload import Workload, is_delete
-from harness.history.history import History, Operation, Outcome
+from harness.api.workload import DELETED, Workload
+from harness.history.history import FAIL, INFO, OK, OUTCOMES, History
 from harness.record.result import P99_WRITES, Disturbance, InjectionStatistics, Latency, Outage, Timing
 from harness.record.starvation import StarvationPeriod
 from harness.text import fault_of
+lazy from harness.history.columns import Columns, Ints, Mask, Written
 
 OUTAGE_NS = 250_000_000
 """A gap between acknowledgements is an outage only if it lasts at least this long."""
@@ -68,42 +67,27 @@ class Statistics(Struct, frozen=True, kw_only=True):
 def measure(
     history: History, workload: Workload, injections: Sequence[Injection], state: RunState | None = None
 ) -> Statistics:
-    """Compute the statistics in one pass over the history, using 25 bytes of memory per write."""
-    counts = dict.fromkeys(Outcome, 0)
-    # `calls`, `returns` and `degraded` have one element for each acknowledged write of a client. `unanswered` has
-    # the invocation times of the clients' other writes.
-    calls = array("q")
-    returns = array("q")
-    harness_returns = array("q")
-    unanswered = array("q")
-    degraded = array("b")
-    activity = _ClientActivity()
-    deletes = 0
+    """Compute the statistics of a history."""
+    columns = history.columns
+    is_write, is_delete = _kinds(history.written(workload.writes), len(history))
+    is_acknowledged = is_write & columns.answered & (columns.return_ns >= 0)
+    by_client = columns.process >= 0
+    # `calls_ns`, `returns_ns` and `degraded` have one element for each acknowledged write of a client.
+    calls_ns = columns.call_ns[is_acknowledged & by_client]
+    returns_ns = columns.return_ns[is_acknowledged & by_client]
+    degraded = columns.degraded[is_acknowledged & by_client]
+    unanswered_ns = columns.call_ns[is_write & by_client & ~is_acknowledged]
     # The harness sends its own writes to detect recovery. Ignore those that follow a forced promotion,
     # which is an injection with `compared` set.
-    helped_ns = min((injection.from_ns for injection in injections if injection.compared), default=None)
-    for operation in history:
-        is_client = operation.process >= 0
-        activity.add(operation)
-        elements = workload.writes(operation)
-        if not elements:
-            continue
-        counts[operation.outcome] += 1
-        if operation.outcome is Outcome.OK and operation.return_ns is not None:
-            deletes += is_delete(elements)
-            if is_client:
-                calls.append(operation.call_ns)
-                returns.append(operation.return_ns)
-                degraded.append(operation.degraded)
-            elif helped_ns is None or operation.return_ns < helped_ns:
-                harness_returns.append(operation.return_ns)
-        elif is_client:
-            unanswered.append(operation.call_ns)
-    calls_ns = np.asarray(calls)
-    returns_ns = np.asarray(returns)
+    harness_returns_ns = columns.return_ns[is_acknowledged & ~by_client]
+    for injection in injections:
+        if injection.compared:
+            harness_returns_ns = harness_returns_ns[harness_returns_ns < injection.from_ns]
+    counts = np.bincount(columns.outcome[is_write], minlength=len(OUTCOMES)).tolist()
+    activity = _ClientActivity(columns)
 
     def stretch(name: str, from_ns: int, until_ns: int) -> InjectionStatistics:
-        tried = np.concatenate((calls_ns, np.asarray(unanswered)))
+        tried = np.concatenate((calls_ns, unanswered_ns))
         answered = (calls_ns >= from_ns) & (returns_ns <= until_ns)
         spans_ns = returns_ns[answered] - calls_ns[answered]
         in_order_ns = spans_ns[np.argsort(calls_ns[answered], kind="stable")]
@@ -113,35 +97,34 @@ def measure(
             seconds=max(0, until_ns - from_ns) / 1e9,
             called=int(((tried >= from_ns) & (tried <= until_ns)).sum()),
             acknowledged=int(answered.sum()),
-            degraded=int(np.asarray(degraded)[answered].sum()),
+            degraded=int(degraded[answered].sum()),
             latency=_latency(spans_ns),
             parts=tuple(map(_latency, parts)),
         )
 
-    clients_stopped_ns = activity.stopped_ns(state, harness_returns)
+    clients_stopped_ns = activity.stopped_ns(state, harness_returns_ns)
     hangs = activity.hangs(clients_stopped_ns)
 
     def waited(begin_ns: int, end_ns: int, least_ns: int) -> bool:
         """Return whether the clients waited for a write, or hung, for `least_ns` of a gap."""
         by_ns = end_ns - least_ns
-        unanswered_ns = np.asarray(unanswered)
         slow = (calls_ns <= by_ns) & (returns_ns > begin_ns)
         refused = (unanswered_ns >= begin_ns) & (unanswered_ns <= by_ns)
         hung_ns = (min(until_ns, end_ns) - max(from_ns, begin_ns) for from_ns, until_ns in hangs)
         return bool(slow.any() or refused.any()) or max(hung_ns, default=0) >= least_ns
 
-    acks_ns = np.sort(np.concatenate((returns_ns, np.asarray(harness_returns))))
+    acks_ns = np.sort(np.concatenate((returns_ns, harness_returns_ns)))
     faults = [
         fault for fault in injections if fault.injected_ns is not None and not (fault.idle or fault.compared)
     ]
-    outages = tuple(_outages(acks_ns, np.sort(np.asarray(unanswered)), clients_stopped_ns, faults, waited))
+    outages = tuple(_outages(acks_ns, np.sort(unanswered_ns), clients_stopped_ns, faults, waited))
     return Statistics(
-        acknowledged=counts[Outcome.OK],
-        deletes=deletes,
-        failed_operations=counts[Outcome.FAIL],
-        unknown=counts[Outcome.INFO],
+        acknowledged=counts[OK],
+        deletes=int((is_acknowledged & is_delete).sum()),
+        failed_operations=counts[FAIL],
+        unknown=counts[INFO],
         stretches=tuple(stretch(*span) for span in _spans(injections, state)),
-        by_clients=len(returns),
+        by_clients=len(returns_ns),
         latency=_latency(returns_ns - calls_ns),
         rto=_rto(outages, faults),
         outages=outages,
@@ -166,44 +149,43 @@ def with_disturbances(
     return replace(timing, stretches=tuple(stretches))
 
 
+def _kinds(written: Written, operations: int) -> tuple[Mask, Mask]:
+    """Return which operations are writes, and which of these are deletes."""
+    elements = np.bincount(written.row, minlength=operations)
+    deletes = np.bincount(written.row[written.value == DELETED], minlength=operations)
+    return elements > 0, (elements == 1) & (deletes == 1)
+
+
 class _ClientActivity:
     """When the clients made calls of any kind, and which of the calls were slow."""
 
-    def __init__(self) -> None:
-        self._calls = array("q")
-        self._slow: list[tuple[int, int | None]] = []
-        """The invocation and the return of each call that took at least `OUTAGE_NS` or never returned."""
-        self._last_client_ns = 0
-        self._last_ns = 0
+    def __init__(self, columns: Columns) -> None:
+        by_client = columns.process >= 0
+        self._calls_ns = columns.call_ns[by_client]
+        returns_ns = columns.return_ns[by_client]
+        is_slow = (returns_ns < 0) | (returns_ns - self._calls_ns >= OUTAGE_NS)
+        self._slow = list(zip(self._calls_ns[is_slow].tolist(), returns_ns[is_slow].tolist(), strict=True))
+        """The invocation and the return of each call that took at least `OUTAGE_NS`. -1 stands for no return."""
+        self._last_client_ns = int(columns.end_ns[by_client].max(initial=0))
+        self._last_ns = int(columns.end_ns.max(initial=0))
 
-    def add(self, operation: Operation) -> None:
-        """Note an operation of a client or of the harness."""
-        end_ns = operation.return_ns or operation.call_ns
-        self._last_ns = max(self._last_ns, end_ns)
-        if operation.process < 0:
-            return
-        self._last_client_ns = max(self._last_client_ns, end_ns)
-        self._calls.append(operation.call_ns)
-        if operation.return_ns is None or end_ns - operation.call_ns >= OUTAGE_NS:
-            self._slow.append((operation.call_ns, operation.return_ns))
-
-    def stopped_ns(self, state: RunState | None, harness_returns_ns: Sequence[int]) -> int:
+    def stopped_ns(self, state: RunState | None, harness_returns_ns: Ints) -> int:
         """Return when the last call of a client returned or was abandoned."""
-        if all(return_ns is not None for _, return_ns in self._slow):
+        if all(return_ns >= 0 for _, return_ns in self._slow):
             return self._last_client_ns
         if state is not None and state.workload.stopped_ns is not None:
             return max(self._last_client_ns, state.workload.stopped_ns)
         # The harness tests recovery only after it has stopped the clients.
-        later_ns = (at_ns for at_ns in harness_returns_ns if at_ns > self._last_client_ns)
+        later_ns = harness_returns_ns[harness_returns_ns > self._last_client_ns].tolist()
         return min(later_ns, default=self._last_ns)
 
     def hangs(self, stopped_ns: int) -> list[tuple[int, int]]:
         """Return the periods of at least `OUTAGE_NS` in which a call was pending and no later one had begun."""
-        calls_ns = np.append(np.sort(np.asarray(self._calls)), stopped_ns)
+        calls_ns = np.append(np.sort(self._calls_ns), stopped_ns)
         periods = []
         for call_ns, return_ns in self._slow:
             next_call_ns = int(calls_ns[np.searchsorted(calls_ns[:-1], call_ns, side="right")])
-            until_ns = min(next_call_ns, return_ns or stopped_ns)
+            until_ns = min(next_call_ns, stopped_ns if return_ns < 0 else return_ns)
             if until_ns - call_ns >= OUTAGE_NS:
                 periods.append((call_ns, until_ns))
         return periods
@@ -221,7 +203,7 @@ def _spans(injections: Sequence[Injection], state: RunState | None) -> Iterator[
             yield name, injection.injected_ns, min(injection.healing_ns, state.workload.stopped_ns)
 
 
-def _latency(spans_ns: NDArray[np.int64]) -> Latency:
+def _latency(spans_ns: Ints) -> Latency:
     if not len(spans_ns):
         return Latency()
     p50, p99 = np.quantile(spans_ns, (0.5, 0.99)) / 1e9
@@ -229,8 +211,8 @@ def _latency(spans_ns: NDArray[np.int64]) -> Latency:
 
 
 def _outages(
-    acks_ns: NDArray[np.int64],
-    unanswered_ns: NDArray[np.int64],
+    acks_ns: Ints,
+    unanswered_ns: Ints,
     clients_stopped_ns: int,
     faults: Sequence[Injection],
     waited: Callable[[int, int, int], bool],

@@ -264,7 +264,8 @@ class RecordedRun(Struct, frozen=True, kw_only=True, dict=True):
         cut_ns = self.state.ending.cut_ns
         if not cut_ns:
             return self
-        last_call_ns = max((op.call_ns for op in self.history if op.process >= 0), default=0)
+        columns = self.history.columns
+        last_call_ns = int(columns.call_ns[columns.process >= 0].max(initial=0))
         return replace(
             self,
             history=self.history.until(cut_ns),

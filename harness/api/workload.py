@@ -79,6 +79,16 @@ class Workload(Plugin):
     def sees(self, operation: Operation) -> Iterable[Element]:
         """Return the elements that a successful operation, including a final read, returned to its client."""
 
+    def sees_by_key(self, operation: Operation) -> Sequence[tuple[str, list[int]]]:
+        """Return the result of `sees` as a list of values for each key. Override it only to save time.
+
+        The lists may be those of the operation itself, and may be empty.
+        """
+        values: dict[str, list[int]] = {}
+        for key, value in self.sees(operation):
+            values.setdefault(key, []).append(value)
+        return list(values.items())
+
     @abstractmethod
     def final_reads(self, keys: Iterable[str], node: str) -> Iterable[Invocation]:
         """Return the operations that read all `keys` from `node` at the end of a run."""
@@ -131,11 +141,6 @@ def is_final_read(operation: Operation, *, node: str | None, stopped_ns: int) ->
         and isinstance(operation.value, list)
         and len(operation.value) == len(operation.args[0])
     )
-
-
-def is_delete(elements: Sequence[Element]) -> bool:
-    """Return whether the result of `Workload.writes` stands for a delete."""
-    return len(elements) == 1 and elements[0][1] == DELETED
 
 
 def _is_key(value: Any) -> bool:

@@ -7,13 +7,15 @@ import datetime
 import enum
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
-from operator import attrgetter
 from typing import Annotated, Any, Protocol
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
+lazy import numpy as np
+
+lazy from harness.history.columns import Columns, Mask, Written, fields_of
 
 Int64 = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
 
@@ -54,7 +56,7 @@ class Reply(Struct, frozen=True, kw_only=True):
     """The system reported that it acknowledged the write with fewer copies than usual."""
 
 
-class Operation(Struct, frozen=True, kw_only=True):
+class Operation(Struct, frozen=True, gc=False):
     """A call and its return. Times are nanoseconds since the origin of the history.
 
     If the call never returned, `return_ns` is None and `outcome` is INFO. An INFO operation may take effect at
@@ -64,11 +66,11 @@ class Operation(Struct, frozen=True, kw_only=True):
     id: int
     process: int
     f: str
+    call_ns: int
     args: tuple[Any, ...] = ()
     node: str | None = None
     forwarded_by: str | None = None
     """The node that the call named, if the reply names another `node`."""
-    call_ns: int
     return_ns: int | None = None
     outcome: Outcome = Outcome.INFO
     value: Any = None
@@ -155,12 +157,18 @@ OUTCOMES: tuple[Outcome, ...] = (Outcome.OK, Outcome.FAIL, Outcome.INFO)
 
 OK, FAIL, INFO = range(3)
 
+Writes = Callable[[Operation], Iterable[tuple[str, int]]]
+"""Returns the keys and values that an operation writes, as `Workload.writes` does."""
+
 
 class History(Struct, frozen=True, kw_only=True, dict=True):
-    """The operations of a run. All checkers share these objects, and must not modify their arguments or values."""
+    """The operations of a run. All checkers share their arguments and values, and must not modify them.
 
-    operations: Sequence[Operation]
-    """The operations that returned, ordered by return time, followed by those that never returned."""
+    The operations that returned come first, ordered by return time. Those that never returned follow. Each
+    iteration creates new `Operation` objects, so select from a long history with a mask over its `columns`.
+    """
+
+    columns: "Columns"  # noqa: UP037 - msgspec would evaluate the name, and thus import NumPy
     origin: Origin | None = None
     truncated: bool = False
     """True if the history file ended with an incomplete line, which was ignored."""
@@ -170,53 +178,76 @@ class History(Struct, frozen=True, kw_only=True, dict=True):
         operations: Iterable[Operation], *, origin: Origin | None = None, truncated: bool = False
     ) -> History:
         """Build a history from operations in any order. Those that returned at the same time keep their order."""
-        unsorted = list(operations)
-        returned = sorted((op for op in unsorted if op.return_ns is not None), key=attrgetter("return_ns"))
-        pending = sorted((op for op in unsorted if op.return_ns is None), key=attrgetter("call_ns"))
-        return History(operations=returned + pending, origin=origin, truncated=truncated)
+        columns = Columns.of(fields_of(Operation, list(operations)))
+        return History.of_columns(columns, origin=origin, truncated=truncated)
+
+    @staticmethod
+    def of_columns(columns: Columns, *, origin: Origin | None, truncated: bool) -> History:
+        """Like `of`, for operations that are already stored as arrays."""
+        order = np.lexsort((columns.end_ns, columns.return_ns < 0))
+        is_sorted = (np.diff(order) == 1).all()  # a copy would need as much memory again
+        return History(
+            columns=columns if is_sorted else columns.take(order), origin=origin, truncated=truncated
+        )
 
     def __len__(self) -> int:
-        return len(self.operations)
+        return len(self.columns)
 
     def __iter__(self) -> Iterator[Operation]:
-        return iter(self.operations)
+        return iter(self.columns)
+
+    @property
+    def operations(self) -> list[Operation]:
+        """All operations."""
+        return list(self)
 
     @cached_property
     def names(self) -> frozenset[str]:
         """The names of the operations that occur."""
-        return frozenset(op.f for op in self)
+        names, _ = self.columns.names
+        return frozenset(names)
+
+    def select(self, mask: Mask) -> Iterator[Operation]:
+        """Yield the operations that a mask over the `columns` selects."""
+        return self.columns.at(np.flatnonzero(mask))
 
     def called(self, *names: str) -> list[Operation]:
         """Return the operations that have one of these names."""
-        return [op for op in self if op.f in names]
+        return list(self.select(self.columns.named(*names)))
 
     def answered(self, *names: str) -> list[Operation]:
         """Return the OK operations that have one of these names."""
-        return [op for op in self if op.f in names and op.outcome is Outcome.OK]
+        return list(self.select(self.columns.named(*names) & self.columns.answered))
 
     def others(self, *names: str) -> Mapping[str, int]:
         """Count the OK and INFO operations by name, except those that have one of these names."""
-        return Counter(op.f for op in self if op.f not in names and op.outcome is not Outcome.FAIL)
+        columns = self.columns
+        return Counter(columns.f[~columns.named(*names) & (columns.outcome != FAIL)].tolist())
 
     def with_ids(self, ids: Iterable[int]) -> list[Operation]:
         """Return the operations with these ids, in the order of the history. Unknown ids are ignored."""
-        rows = {self._rows[id_] for id_ in ids if id_ in self._rows}
-        return [self.operations[row] for row in sorted(rows)]
+        return list(self.columns.at(self.columns.rows_of(ids)))
+
+    def written(self, writes: Writes) -> Written:
+        """Return what the operations write or try to write according to a workload. The result is cached."""
+        if writes not in self._written:
+            self._written[writes] = Written.of(map(writes, self))
+        return self._written[writes]
 
     def until(self, time_ns: int) -> History:
         """Return the operations invoked before `time_ns`. An OK operation that returned later becomes INFO."""
-
-        def as_known_then(op: Operation) -> Operation:
-            late = op.outcome is Outcome.OK and op.return_ns is not None and op.return_ns >= time_ns
-            return replace(op, outcome=Outcome.INFO, value=None) if late else op
-
-        return replace(self, operations=[as_known_then(op) for op in self if op.call_ns < time_ns])
+        columns = self.columns.take(self.columns.call_ns < time_ns)
+        late = columns.answered & (columns.return_ns >= time_ns)
+        columns.outcome[late] = INFO
+        columns.value[late] = None
+        return replace(self, columns=columns)
 
     @cached_property
-    def _rows(self) -> Mapping[int, int]:
-        return {op.id: row for row, op in enumerate(self)}
+    def _written(self) -> dict[Writes, Written]:
+        return {}
 
 
 def without_positions(history: History) -> History:
     """Return the history without log positions (epochs and offsets)."""
-    return replace(history, operations=[replace(op, epoch=None, offset=None) for op in history])
+    unknown = np.full(len(history), -1)
+    return replace(history, columns=replace(history.columns, epoch=unknown, offset=unknown))

@@ -170,7 +170,12 @@ def read_header(first: bytes, path: str) -> Header:
 
 
 class Line(
-    Struct, frozen=True, kw_only=True, omit_defaults=True, rename={"call_ns": "call", "return_ns": "return"}
+    Struct,
+    frozen=True,
+    kw_only=True,
+    omit_defaults=True,
+    gc=False,
+    rename={"call_ns": "call", "return_ns": "return"},
 ):
     """The call or the return of an operation. Both have the same `id`. Times are nanoseconds since the run began.
 

@@ -15,12 +15,13 @@ import sys
 import textwrap
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import reduce
 from itertools import groupby
-from operator import and_, attrgetter
+from operator import and_
 from typing import Any, Final, TypeGuard, assert_never
 
+import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -30,6 +31,7 @@ from harness.api.injection import Injection
 from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.api.workload import Workload, is_final_read
+from harness.history.columns import Ints
 from harness.history.history import Operation, Outcome
 from harness.record.recording import Recording
 from harness.record.result import RootCause, ranges
@@ -227,7 +229,7 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
     # The times around which a long run shows its rows.
     moments_ns = [line.at_ns for cause in violations[:1] for line in cause.lines if line.at_ns is not None]
     moments_ns += [cause.lost_ns for cause in violations[:1] if cause.lost_ns is not None]
-    operations = recording.history.operations
+    operations: Iterable[Operation] = recording.history
     events = recording.reports.events
     cited = recording.history.with_ids(_cited_operations(violations[0]) if violations else ())
     for operation in cited:
@@ -235,14 +237,16 @@ def build_chart(recording: Recording, causes: Iterable[RootCause]) -> Chart:
         moments_ns += [operation.call_ns, end_ns, *_copied_ns(operation, events)]
     faults = list(fault_rows(recording.injections))
     stopped_ns = recording.state.workload.stopped_ns if recording.state else None
-    is_long = max(len(operations), len(events)) > MOST_EVENTS
+    is_long = max(len(recording.history), len(events)) > MOST_EVENTS
     if is_long:
         centres_ns = [*moments_ns, *(row.at_ns for row in faults)]
-        called = _nearest(operations, attrgetter("call_ns"), centres_ns)
-        returned = _nearest(operations, lambda op: op.return_ns or op.call_ns, centres_ns)
-        operations = recording.history.with_ids(op.id for op in (*cited, *called, *returned))
+        columns = recording.history.columns
+        near = (_nearest(times_ns, centres_ns) for times_ns in (columns.call_ns, columns.end_ns))
+        near_ids = columns.id[np.concatenate(tuple(near))].tolist()
+        operations = recording.history.with_ids((*near_ids, *(op.id for op in cited)))
         stopped_ns = None  # Do not summarize the final reads, because only some of them were selected.
-        events = _nearest(events, attrgetter("at_ns"), centres_ns)
+        events_ns = np.array([event.at_ns for event in events], np.int64)
+        events = tuple(events[index] for index in _nearest(events_ns, centres_ns))
     changes = node_rows(events) if events else role_changes(recording.statuses)
     rows = [*faults, *operation_rows(operations, recording.workload, stopped_ns), *changes]
     rows.sort(key=lambda row: row.at_ns)
@@ -269,14 +273,13 @@ def _copied_ns(operation: Operation, events: Iterable[NodeEvent]) -> Iterator[in
             yield event.at_ns
 
 
-def _nearest[T](items: Sequence[T], time_of: Callable[[T], int], centres_ns: Sequence[int]) -> tuple[T, ...]:
-    """Return the `MOST_ROWS` items before and after each of the given times, sorted by time."""
-    ordered = sorted(items, key=time_of)
-    chosen = set[int]()
-    for centre_ns in centres_ns:
-        index = bisect_left(ordered, centre_ns, key=time_of)
-        chosen.update(range(max(0, index - MOST_ROWS), min(len(ordered), index + MOST_ROWS)))
-    return tuple(ordered[index] for index in sorted(chosen))
+def _nearest(times_ns: Ints, centres_ns: Sequence[int]) -> Ints:
+    """Return the indexes of the `MOST_ROWS` times before and after each of the centres, sorted by time."""
+    order = np.argsort(times_ns, kind="stable")
+    chosen = np.zeros(len(order), np.bool_)
+    for index in np.searchsorted(times_ns, centres_ns, sorter=order).tolist():
+        chosen[max(0, index - MOST_ROWS) : index + MOST_ROWS] = True
+    return order[chosen]
 
 
 def mark_cause(rows: Sequence[Row], cause: RootCause) -> list[Row]:

@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from harness import host
 from harness.api.protocol import ProtocolSearch, ProtocolState
 from harness.errors import HarnessError
 from harness.files import safe_io
@@ -131,13 +132,11 @@ def _simulate(scenario: Scenario, directory: Path) -> SimulationReply:
 @contextlib.contextmanager
 def _deferred_gc() -> Iterator[None]:
     """Save time by postponing garbage collection until the block ends, and then collecting only new objects."""
-    usual = gc.get_threshold()
-    gc.set_threshold(500_000, *usual[1:])
-    try:
-        yield
-    finally:
-        gc.collect(0)
-        gc.set_threshold(*usual)
+    with host.rare_garbage_collection():
+        try:
+            yield
+        finally:
+            gc.collect(0)
 
 
 if __name__ == "__main__":

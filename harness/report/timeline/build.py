@@ -26,12 +26,13 @@ from harness.api import events
 from harness.api.injection import Injection
 from harness.api.progress import StatusSample
 from harness.api.system import Role, System
+from harness.history.columns import Ints
 from harness.history.history import History, Operation
 from harness.record.recording import Recording
 from harness.record.result import RootCause, RunResult, ranges
 from harness.report.timeline import lanes, operations
 from harness.report.timeline.lanes import NodeFacts, Track, TrackSpan, safe_label
-from harness.report.timeline.operations import LAYERS, Ints, PlottedOperations
+from harness.report.timeline.operations import LAYERS, PlottedOperations
 from harness.text import brief
 from harness.verdict import Verdict
 
@@ -138,8 +139,8 @@ def _axis(
     if not len(history):
         return None
     if started_ns is None:
-        started_ns = min(op.call_ns for op in history)
-    times_ns = [started_ns, max(op.return_ns or op.call_ns for op in history)]
+        started_ns = int(history.columns.call_ns.min())
+    times_ns = [started_ns, int(history.columns.end_ns.max())]
     times_ns += (op.call_ns for op in _lost_writes(history, causes))
     times_ns += (injection.until_ns or injection.from_ns for injection in injections)
     times_ns += (line.at_ns for cause in causes for line in cause.lines if line.at_ns is not None)
@@ -187,7 +188,7 @@ def _timeline(history: History, axis: TimeAxis, result: RunResult, facts: NodeFa
         "took": plotted.took_ns[singles].tolist(),
         "series": plotted.series[singles].tolist(),
         "texts": texts,
-        "keys": operations.rows_by_key([history.operations[row] for row in singles.tolist()]),
+        "keys": operations.rows_by_key(history.columns.at(singles)),
     }
     lost = sorted(_lost_writes(history, causes), key=lambda op: op.return_ns or op.call_ns)
     totals = np.bincount(plotted.layer[plotted.at_ns >= axis.start_ns], minlength=len(LAYERS)).tolist()
@@ -230,7 +231,7 @@ def _explanation(history: History, causes: Sequence[RootCause]) -> list[Track]:
 
 
 def _lost_writes(history: History, causes: Sequence[RootCause]) -> list[Operation]:
-    return [history.operations[row] for row in _rows(history, (cause.lost for cause in causes)).tolist()]
+    return list(history.columns.at(_rows(history, (cause.lost for cause in causes))))
 
 
 def _lost_write(op: Operation) -> LostWrite:
@@ -241,7 +242,7 @@ def _lost_write(op: Operation) -> LostWrite:
 def _rows(history: History, packed_ids: Iterable[str]) -> Ints:
     """Return the indices in `history` of the operations with these ids."""
     id_ranges = [span for ids in packed_ids for span in ranges(ids)]
-    ids = np.array([op.id for op in history], np.int64)
+    ids = history.columns.id
     # An id lies in a range if more ranges have begun than have ended at that id.
     begun = np.searchsorted(sorted(span.start for span in id_ranges), ids, side="right")
     ended = np.searchsorted(sorted(span.stop for span in id_ranges), ids, side="right")

@@ -10,21 +10,18 @@ A *row* is the index of an operation in the history. A *single* is an operation 
 
 import math
 import zlib
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Any
 
 import numpy as np
 from msgspec import Struct
-from numpy.typing import NDArray
 
 from harness.history import edn
-from harness.history.history import History, Operation, Outcome
+from harness.history.columns import Ints
+from harness.history.history import OUTCOMES, History, Operation, Outcome
 from harness.report.timeline.lanes import safe_label
 from harness.text import quoted
-
-Ints = NDArray[np.int64]
 
 LAYERS = {
     "ok": "acknowledged",
@@ -73,20 +70,19 @@ class PlottedOperations(Struct, frozen=True, kw_only=True):
     @staticmethod
     def of(history: History, lost: Ints, violations: Ints) -> PlottedOperations:
         """Compute the coordinates. `lost` and its subset `violations` are the history indices of lost writes."""
-        layer = np.array([_LAYER_OF[op.outcome] for op in history], np.int64)
+        columns = history.columns
+        layer = np.array([_LAYER_OF[outcome] for outcome in OUTCOMES])[columns.outcome]
         layer[lost[layer[lost] == KEPT]] = LOST
         layer[violations[layer[violations] == LOST]] = VIOLATION
-        frequent = [name for name, _ in Counter(op.f for op in history).most_common()]
-        codes = {name: min(rank, MOST_NAMES) for rank, name in enumerate(frequent)}
-        names = [safe_label(name, 40) for name in frequent[:MOST_NAMES]]
-        call_ns = np.array([op.call_ns for op in history], np.int64)
-        return_ns = np.array([-1 if op.return_ns is None else op.return_ns for op in history], np.int64)
+        all_names, codes = columns.names
+        by_frequency = np.argsort(-np.bincount(codes), kind="stable")
+        names = [safe_label(all_names[code], 40) for code in by_frequency[:MOST_NAMES]]
         return PlottedOperations(
-            at_ns=np.maximum(call_ns, return_ns),
-            took_ns=np.where(return_ns < 0, -1, return_ns - call_ns),
+            at_ns=np.maximum(columns.call_ns, columns.return_ns),
+            took_ns=np.where(columns.return_ns < 0, -1, columns.return_ns - columns.call_ns),
             layer=layer,
-            name=np.array([codes[op.f] for op in history], np.int64),
-            names=(*names, "other")[: len(frequent)],
+            name=np.minimum(np.argsort(by_frequency), MOST_NAMES)[codes],
+            names=(*names, "other")[: len(all_names)],
         )
 
     @property
@@ -135,7 +131,7 @@ def select_detailed(
         first = rows[:MOST_SINGLES]
         np.minimum.at(rank, first, np.arange(len(first)) * stride)
     chosen = np.argsort(rank, kind="stable")[:MOST_SINGLES]
-    texts = [_describe(history.operations[row]) for row in chosen.tolist()]
+    texts = list(map(_describe, history.columns.at(chosen)))
     chosen = chosen[np.cumsum([len(text.encode()) for text in texts]) <= MOST_TEXT_BYTES]
     by_time = np.argsort(plotted.at_ns[chosen], kind="stable")
     return chosen[by_time], [texts[place] for place in by_time]
@@ -182,7 +178,7 @@ def count_operations(plotted: PlottedOperations, without: Ints) -> tuple[int, in
         slice_ns *= 10
 
 
-def rows_by_key(described: Sequence[Operation]) -> dict[str, list[int]]:
+def rows_by_key(described: Iterable[Operation]) -> dict[str, list[int]]:
     """Return the indices of the operations that name each key, until their size reaches a limit."""
     rows: dict[str, list[int]] = {}
     size_bytes = 0

@@ -69,21 +69,26 @@ class StandardWorkload(Workload):
         return ()
 
     def sees(self, operation: Operation) -> Sequence[Element]:
-        """Return the elements that an `ok` read returned. Lists and sets are expanded in order.
+        """Return the elements that an `ok` read returned. Lists and sets are expanded in order."""
+        return [(key, value) for key, values in self.sees_by_key(operation) for value in values]
+
+    def sees_by_key(self, operation: Operation) -> Sequence[tuple[str, list[int]]]:
+        """Return the values that an `ok` read returned for each key.
 
         If a transaction reads a key several times, the last read counts.
         """
         shown: Iterable[tuple[str, Any]]
         match operation.f:
             case "get" | "get_within":
-                return _elements(operation.args[0], operation.value)
+                key = operation.args[0]
+                return ((key, _values(key, operation.value)),)
             case "peek":
                 shown = zip(operation.args[0], operation.value or (), strict=False)
             case "txn":
                 shown = {key: value for f, key, value in operation.value or () if f == "get"}.items()
             case _:
                 return ()
-        return [element for key, value in shown for element in _elements(key, value)]
+        return [(key, _values(key, value)) for key, value in shown]
 
     def malformed(self, operation: Operation) -> str | None:
         """Return a message if the operation's arguments or result have the wrong form, and otherwise None."""
@@ -294,12 +299,12 @@ def _refused(operation: Operation | Invocation) -> bool:
     )
 
 
-def _elements(key: str, value: Any) -> Sequence[Element]:
+def _values(key: str, value: Any) -> list[int]:
     if value is None or key.startswith(COUNTER):
-        return ()
-    if isinstance(value, int):
-        return ((key, value),)
-    return [(key, element) for element in value]
+        return []
+    if isinstance(value, list):
+        return value
+    return [value] if isinstance(value, int) else list(value)
 
 
 MOST_AMOUNT = 9

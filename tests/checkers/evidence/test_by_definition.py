@@ -133,7 +133,7 @@ def test_the_ledger_has_a_row_for_each_element():
         assert ledger.acknowledged().tolist() == [operation.outcome is Outcome.OK for operation, _ in rows]
         assert ledger.final == {key: tuple(values) for key, values in there.items()}
         wrote = {element for _, element in rows}
-        assert sorted(ledger.unwritten) == sorted(
+        assert sorted(ledger.index.unwritten) == sorted(
             (key, value) for key, values in there.items() for value in values if (key, value) not in wrote
         )
         assert ledger.lists == {key for _, (key, _) in rows if key.startswith("list")}

@@ -65,7 +65,7 @@ def test_the_ledger_lists_final_values_that_nobody_wrote():
     script = Script()
     script.append(1, at=1)
     script.final("n1", {"list-0": [1, 5], "other": [6]})
-    assert read_ledger(script.run()).unwritten == (("list-0", 5), ("other", 6))
+    assert read_ledger(script.run()).index.unwritten == (("list-0", 5), ("other", 6))
 
 
 @pytest.mark.parametrize("value", [-(2**62), 2**62, 0])

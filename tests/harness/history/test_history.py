@@ -162,6 +162,36 @@ def test_an_operation_that_succeeds_after_the_end_of_a_prefix_has_an_unknown_out
     assert [op.id for op in history.until(5).with_ids([2, 3])] == [2]
 
 
+def long_history() -> list[Operation]:
+    """Reads of a growing list that overlap, and that sometimes differ from the earlier ones."""
+    operations = []
+    for id_ in range(6000):
+        values = list(range(5000, 5000 + id_ % 50))
+        if id_ % 7 == 0:
+            values[3:4] = [id_]
+        read = Operation(id=id_, process=0, f="get", args=("k",), call_ns=2 * id_, value=values)
+        if id_ % 3 == 0:
+            read = replace(read, f="peek", args=(["j", "k"],), value=[None, values])
+        operations.append(replace(read, return_ns=2 * id_ + 9, outcome=Outcome.OK))
+    return operations
+
+
+def test_the_reads_of_a_long_history_share_their_elements_and_keep_their_values(path: Path) -> None:
+    write(long_history(), path)
+    operations = read_recorded(path).operations
+    assert operations == long_history()
+    assert operations[-1].args[0] is operations[1].args[0]
+    assert operations[-4].value[0] is operations[-2].value[0] is operations[-3].value[1][0]
+
+
+def test_damage_in_a_long_history_is_named_by_its_line(path: Path) -> None:
+    write(long_history(), path)
+    lines = path.read_bytes().splitlines(keepends=True)
+    path.write_bytes(b"".join((*lines[:9000], b"\n", *lines[9000:])))
+    with pytest.raises(DamagedError, match=r"history\.jsonl:9001: damaged line"):
+        read_recorded(path)
+
+
 def test_a_negative_log_position_means_that_there_is_none(path: Path) -> None:
     write([replace(example()[1], epoch=-1, offset=-2)], path)
     assert [(op.epoch, op.offset) for op in read_recorded(path)] == [(None, None)]

@@ -264,6 +264,8 @@ def _key_words(line: str) -> str:
 def _absence_findings(run: RecordedRun, acknowledged: int) -> Iterator[Finding]:
     groups: dict[object, list[Absence]] = {}
     for absence in run.state.recovery.absences:
+        if absence in _held_back(run):
+            continue
         similarity = (
             absence.kind,
             absence.started,
@@ -273,6 +275,14 @@ def _absence_findings(run: RecordedRun, acknowledged: int) -> Iterator[Finding]:
         groups.setdefault(similarity, []).append(absence)
     for absences in groups.values():
         yield _absence_finding(run, absences, acknowledged)
+
+
+def _held_back(run: RecordedRun) -> list[Absence]:
+    """Return the servers that Acked has not started only because the source of their data keeps exiting."""
+    absences = run.state.recovery.absences
+    if not any(absence.kind is AbsenceKind.EXITED for absence in absences):
+        return []
+    return [absence for absence in absences if absence.waits_for_peer and not absence.started]
 
 
 def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged: int) -> Finding:
@@ -298,6 +308,8 @@ def _absence_finding(run: RecordedRun, absences: Sequence[Absence], acknowledged
         sentence = suspects.explain(sentence)
         if last_exit and server_failures.asks_for_operator(last_exit):
             sentence += " The server asks for a step that is not among the repairs that Acked was given."
+    if first.kind is AbsenceKind.EXITED and (waiting := [absence.node for absence in _held_back(run)]):
+        sentence += f" Without {first.node}, Acked could not rebuild {_names(waiting)}."
     faults = suspects.likeliest
     outcome = decisive(last_exit.at_ns if last_exit else None, reason or title, signature)
     diagnosis = Diagnosis(

@@ -329,6 +329,14 @@ def test_an_absence_does_not_name_a_fault_that_began_when_it_was_already_evident
     assert cause.injections == (script.injections[0].id,)
 
 
+@pytest.mark.parametrize(("started", "count"), [(False, 1), (True, 2)])
+def test_a_server_that_acked_cannot_clone_from_a_crash_loop_is_no_finding_of_its_own(started, count):
+    waiting = absent("n2", kind=AbsenceKind.SILENT, started=started, other_cause="n1", waits_for_peer=True)
+    found = causes(after("flush-error"), EXIT, absences=(*absent("n1"), *waiting))
+    assert len(found) == count
+    assert ("Without n1, Acked could not rebuild n2" in found[0].sentence) is not started
+
+
 def test_a_server_that_was_never_started_is_not_called_silent():
     (cause,) = causes(
         after(), absences=absent("n2", kind=AbsenceKind.SILENT, started=False, reason="no data")

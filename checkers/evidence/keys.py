@@ -10,8 +10,7 @@ group violations by cause.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -88,31 +87,54 @@ def keys(run: RecordedRun, until_ns: int) -> Iterator[Mapping[str, Sequence[Call
     starts_ns = (-FOREVER, *map(restored_ns, restores))
     ends_ns = (*(restore.from_ns for restore in restores), until_ns)
     for since_ns, end_ns in zip(starts_ns, ends_ns, strict=True):
-        yield from _batches(partial(_calls_of_period, run, since_ns, end_ns))
+        yield from _batches(_calls_of_period(run, since_ns, end_ns), _last_ids(run, end_ns))
 
 
-def _batches(list_calls: Callable[[], Iterator[tuple[str, Call]]]) -> Iterator[Mapping[str, Sequence[Call]]]:
-    remaining = Counter(key for key, _ in list_calls())
+def _batches(
+    all_calls: Iterable[tuple[str, Call]], last_ids: Mapping[str, int]
+) -> Iterator[Mapping[str, Sequence[Call]]]:
     calls: dict[str, list[Call]] = {}
+    complete = set[str]()
     complete_count = 0
-    for key, call in list_calls():
+    for key, call in all_calls:
         calls.setdefault(key, []).append(call)
-        remaining[key] -= 1
-        if not remaining[key]:
+        if call.id == last_ids[key]:
+            complete.add(key)
             complete_count += len(calls[key])
         if complete_count >= BATCH:
-            yield {key: calls.pop(key) for key in tuple(calls) if not remaining[key]}
+            yield {key: calls.pop(key) for key in tuple(calls) if key in complete}
+            complete.clear()
             complete_count = 0
     yield calls
+
+
+def _attempted(run: RecordedRun, until_ns: int) -> Iterator[Operation]:
+    """Yield the operations that have a model, and that may have taken effect before some time."""
+    columns = run.history.columns
+    return run.history.select(
+        columns.named("txn", *_MODEL_NAMES) & (columns.outcome != FAIL) & (columns.call_ns < until_ns)
+    )
+
+
+def _last_ids(run: RecordedRun, until_ns: int) -> dict[str, int]:
+    """Return the id of the last operation on each key."""
+    last_ids = {}
+    for operation in _attempted(run, until_ns):
+        if operation.f == "txn":
+            last_ids.update((step[1], operation.id) for step in operation.args[0])
+        else:
+            last_ids[operation.args[0]] = operation.id
+    return last_ids
 
 
 def _calls_of_period(run: RecordedRun, since_ns: int, until_ns: int) -> Iterator[tuple[str, Call]]:
     """Yield the calls from `since_ns` on, and the earlier writes that the reads of this period show."""
     restored = set[Element]()
     if since_ns > -FOREVER:
-        for read in run.history:
-            if read.outcome is Outcome.OK and since_ns <= read.call_ns < until_ns:
-                restored.update(run.workload.sees(read))
+        columns = run.history.columns
+        is_in_period = (columns.call_ns >= since_ns) & (columns.call_ns < until_ns)
+        for read in run.history.select(columns.answered & is_in_period):
+            restored.update(run.workload.sees(read))
     for key, call in _calls(run, until_ns):
         if call.call_ns >= since_ns:
             yield key, call
@@ -127,23 +149,22 @@ def _calls_of_period(run: RecordedRun, since_ns: int, until_ns: int) -> Iterator
 def _calls(run: RecordedRun, until_ns: int) -> Iterator[tuple[str, Call]]:
     deletes = run.history.called("delete")
     deleted_keys = {delete.args[0] for delete in deletes if takes(delete.f, delete.args)}
-    for operation in run.history:
-        if operation.outcome is not Outcome.FAIL and operation.call_ns < until_ns:
-            returned_later = (operation.return_ns or 0) >= until_ns
-            as_of_end = replace(operation, outcome=Outcome.INFO) if returned_later else operation
-            by_key: dict[str, list[KeyAction]] = {}
-            for key, action in parts(as_of_end):
-                if key not in deleted_keys:
-                    by_key.setdefault(key, []).append(action)
-            for key, actions in by_key.items():
-                call = Call(
-                    id=as_of_end.id,
-                    process=as_of_end.process,
-                    call_ns=as_of_end.call_ns,
-                    return_ns=as_of_end.return_ns,
-                    actions=tuple(actions),
-                )
-                yield key, call if as_of_end.outcome is Outcome.OK else call.with_unknown_outcome()
+    for operation in _attempted(run, until_ns):
+        returned_later = (operation.return_ns or 0) >= until_ns
+        as_of_end = replace(operation, outcome=Outcome.INFO) if returned_later else operation
+        by_key: dict[str, list[KeyAction]] = {}
+        for key, action in parts(as_of_end):
+            if key not in deleted_keys:
+                by_key.setdefault(key, []).append(action)
+        for key, actions in by_key.items():
+            call = Call(
+                id=as_of_end.id,
+                process=as_of_end.process,
+                call_ns=as_of_end.call_ns,
+                return_ns=as_of_end.return_ns,
+                actions=tuple(actions),
+            )
+            yield key, call if as_of_end.outcome is Outcome.OK else call.with_unknown_outcome()
 
 
 def parts(operation: Operation) -> Iterator[tuple[str, KeyAction]]:

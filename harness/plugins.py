@@ -16,7 +16,7 @@ import inspect
 import os
 import pkgutil
 import sys
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from importlib import metadata
 from importlib.machinery import PathFinder
 from pathlib import Path
@@ -132,7 +132,7 @@ def make[P: Plugin](base: type[P], name: str, *arguments: object) -> P:
     kind = f"{GROUPS[base.entry_point_group]} {name}"
     with translate_errors(f"{kind} cannot be created"), environment.reveal():
         instance = maker(*arguments)
-        _reject(kind, _mistakes_of_instance(instance))
+        _check_instance(instance, kind)
     return instance
 
 
@@ -262,6 +262,19 @@ def _mistakes_of_class(cls: type[Plugin]) -> Iterator[str]:
         yield from _misfit(cls, name, model)
 
 
+_checked_shapes: set[Hashable] = set()
+
+
+def _check_instance(instance: Plugin, subject: str) -> None:
+    """Planning a matrix creates thousands of instances with the same attributes, which are checked once."""
+    shape = (type(instance), *vars(instance), *map(type, vars(instance).values()))
+    if shape not in _checked_shapes:
+        _reject(subject, _mistakes_of_instance(instance))
+        _checked_shapes.add(shape)
+    if missing := [name for name in _members(type(instance)).attributes if not hasattr(instance, name)]:
+        raise UsageError(f"{subject} lacks required members: {', '.join(missing)}")
+
+
 def _mistakes_of_instance(instance: Plugin) -> Iterator[str]:
     methods, attributes, namespaces = _members(type(instance))
     members = {*methods, *attributes}
@@ -282,8 +295,6 @@ def _mistakes_of_instance(instance: Plugin) -> Iterator[str]:
         similar_kind = members if _is_method(given[name]) else set(attributes)
         yield from _misspelled(name, similar_kind - given.keys())
         yield from _misplaced(type(instance), name, given[name])
-    if missing := [name for name in attributes if not hasattr(instance, name)]:
-        yield f"lacks required members: {', '.join(missing)}"
 
 
 def _misfit(cls: type, name: str, model: Callable[..., object]) -> Iterator[str]:
@@ -334,7 +345,6 @@ def _corrections(cls: type[Plugin], *, with_methods: bool) -> Mapping[str, str]:
     return {**corrections, **cls._misplaced_attributes}
 
 
-@functools.cache  # planning a matrix creates hundreds of instances with the same names
 def _similar_member(name: str, members: frozenset[str]) -> str | None:
     # A typo hardly changes a name's length. Comparing lengths keeps `restart` from being taken for `start`.
     candidates = [member for member in members if abs(len(member) - len(name)) <= max(1, len(member) // 6)]

@@ -34,9 +34,9 @@ export HYPOTHESIS_STORAGE_DIRECTORY := $(CACHES)/hypothesis
 export PYTEST_ADDOPTS += -o cache_dir=$(CACHES)/pytest
 endif
 
-.PHONY: help verify matrix vm nightly-vm fuzz install test lint coverage compare test-system test-long test-conda \
-	test-plan test-vagrantfile test-vm test-planted-bugs test-known-bad test-missing-flushes databases soak \
-	matrices docs dist constraints clean
+.PHONY: help verify matrix vm nightly-vm fuzz install test lint coverage compare bench test-system test-long \
+	test-conda test-plan test-vagrantfile test-vm test-planted-bugs test-known-bad test-missing-flushes databases \
+	soak matrices docs dist constraints clean
 
 ##@ Use Acked
 
@@ -86,6 +86,11 @@ coverage: install-coverage ## Show which lines the quick tests execute
 # ARGS="main --part P" selects the old commit and one part.
 compare: install ## Compare the behavior of the working tree with that of a commit
 	$(RUN) tests.support.compare $(or $(ARGS),HEAD)
+
+# ARGS="4eceda8d --only check" compares with a commit, and selects benchmarks.
+bench: install-test-system ## Time the commands at two sizes
+	@.ci/host test-system
+	$(RUN) tests.bench $(ARGS)
 
 test-system: install-test-system ## Run the slow tests, with servers and a browser
 	@.ci/host test-system

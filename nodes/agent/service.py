@@ -5,7 +5,9 @@ and results must therefore be JSON values or bytes, and a tuple may arrive as a 
 """
 
 import asyncio
+import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
@@ -14,7 +16,7 @@ from harness.randomness import Draws
 from nodes.agent.injectors.own_files import TrialFlush
 from nodes.agent.linux import extents, files
 from nodes.agent.linux.boot import Launch
-from nodes.agent.linux.disk import RELEASE_S, DataDisk, StallingDisk
+from nodes.agent.linux.disk import RELEASE_S, DataDisk, Ext4Disk, StallingDisk
 from nodes.agent.linux.files import MachineFiles
 from nodes.agent.linux.hardware import Cable, Hardware
 from nodes.agent.linux.processes import Emit, Supervisor
@@ -64,6 +66,15 @@ class MachineService:
     async def powered(self) -> bool:
         """Return whether the machine is on."""
         return self.hardware.boot is not None
+
+    async def flush(self, remote: str, *, file_system: bool) -> None:
+        """Call `MachineFiles.flush`, and tell the disk if all of it was flushed."""
+        began_ns = time.time_ns()
+        device = await self.files.flush(remote, file_system=file_system)
+        if file_system and isinstance(self.disk, Ext4Disk):
+            with suppress(OSError):  # the power was cut in the meantime
+                if device == self.mount_point().stat().st_dev:
+                    self.disk.flushed_ns = max(self.disk.flushed_ns, began_ns)
 
     async def cut_power(self) -> None:
         """Switch the machine off, and wait until the last output of its processes has been sent."""

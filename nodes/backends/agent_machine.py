@@ -144,7 +144,7 @@ class AgentMachine:
         if file_system:
             self._record(FLUSH_FILE_SYSTEM)
         async with self._without_stalls():
-            await self.service.files.flush(remote, file_system=file_system)
+            await self.service.flush(remote, file_system=file_system)
 
     async def directory_of(self, user: str) -> str:
         result = await self.run(["sh", "-ec", files.CREATE_SCRIPT, "sh", user])

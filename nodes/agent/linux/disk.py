@@ -38,6 +38,8 @@ FILLER = ".acked-filler"
 RELEASE_S = 20.0
 TEARING_CHANCE = 0.5
 """The probability that a power cut calls `tear_appends`."""
+_LONGEST_TICK_NS = 20_000_000
+"""The kernel takes the times of files from a clock that advances in ticks."""
 _UUID_OFFSET = 1024 + 0x68  # the superblock starts at 1024
 
 
@@ -115,6 +117,8 @@ class Ext4Disk:
         self._draws = draws
         self._auto_da_alloc = auto_da_alloc
         self._surviving_writes: list[Sector] = []
+        self.flushed_ns = 0
+        """The Unix time at which all files were last known to be on the disk."""
         self.torn_files: list[str] = []
         """The files in which a write was torn since the disk was last mounted."""
 
@@ -132,6 +136,7 @@ class Ext4Disk:
 
     def mount_script(self) -> str:
         self.torn_files = []
+        self.flushed_ns = time.time_ns()
         fix = "each machine needs a loop device: allow more loop devices, or use fewer --jobs"
         script = mount_ext4(self._backing, self.directory, "loop", auto_da_alloc=self._auto_da_alloc, fix=fix)
         if _dev_is_complete():
@@ -174,16 +179,20 @@ class Ext4Disk:
         torn = set[Path]()
         with self.raw() as blocks:
             if not self._has_faults() and self._draws.chance(TEARING_CHANCE):
-                torn = tear_appends(mounted, extents.files(mounted), blocks, self._draws)
+                torn = tear_appends(mounted, self._changed_files(mounted), blocks, self._draws)
             if not self._stop_device():
                 return
-            by_file = unflushed(extents.files(mounted), blocks)
+            by_file = unflushed(self._changed_files(mounted), blocks)
             self._surviving_writes = draw(by_file.values(), self._draws)
             surviving = set(self._surviving_writes)
             for path, sectors in by_file.items():
                 if 0 < len(surviving.intersection(sectors)) < len(sectors) and not _grows(path, blocks):
                     torn.add(path)
         self.torn_files = relative_names(mounted, torn)
+
+    def _changed_files(self, mounted: Path) -> list[Path]:
+        """Return the files that may have unflushed data. Reading all of a database's files takes much longer."""
+        return extents.files(mounted, changed_since_ns=self.flushed_ns - _LONGEST_TICK_NS)
 
     def _has_faults(self) -> bool:
         """Return whether a disk fault is active, which a commit of the journal could wait for or undo."""

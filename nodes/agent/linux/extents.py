@@ -67,10 +67,11 @@ class BlockDevice:
         self._buffer.close()
 
 
-def files(directory: Path) -> list[Path]:
+def files(directory: Path, *, changed_since_ns: int = 0) -> list[Path]:
     """Return the regular files below a directory, except Acked's own files and those on other file systems.
 
     Mount points are skipped without being accessed, because a paused FUSE server would never answer.
+    `changed_since_ns` is a Unix time. It is compared with the time of the last change, which no program can set.
     """
     paths = []
     todo = [directory]
@@ -81,7 +82,9 @@ def files(directory: Path) -> list[Path]:
                     if not kernel.is_mount_point(Path(entry.path)):
                         todo.append(Path(entry.path))
                 elif entry.is_file(follow_symlinks=False) and not entry.name.startswith(_OWN_PREFIX):
-                    paths.append(Path(entry.path))
+                    with suppress(FileNotFoundError):
+                        if not changed_since_ns or entry.stat().st_ctime_ns >= changed_since_ns:
+                            paths.append(Path(entry.path))
     return sorted(paths)
 
 

@@ -51,10 +51,10 @@ class MachineFiles:
         """
         await self._in_thread(_put, remote, source)
 
-    async def flush(self, remote: str, *, file_system: bool) -> None:
-        """Flush a file or a directory. If `file_system` is true, flush the whole file system that contains it."""
+    async def flush(self, remote: str, *, file_system: bool) -> int:
+        """Flush a file or a directory, or with `file_system` its whole file system. Return its device number."""
         how = kernel.flush_file_system if file_system else kernel.flush
-        await self._in_thread(_flush, remote, how, doing="flushing")
+        return await self._in_thread(_flush, remote, how, doing="flushing")
 
     async def walk(self, remote: str) -> list[dict[str, Any]]:
         """List a file, or a directory and all directories and regular files below it, parents first.
@@ -115,9 +115,10 @@ def _copy_durably(source: str, target: Path) -> None:
         raise
 
 
-def _flush(root: Path, remote: str, how: Callable[[Path], None]) -> None:
+def _flush(root: Path, remote: str, how: Callable[[Path], None]) -> int:
     with _resolve(root, remote) as path:
         how(path)
+        return path.stat().st_dev
 
 
 def _walk(root: Path, remote: str) -> list[dict[str, Any]]:

@@ -1,6 +1,10 @@
 """Finds the programs of one PostgreSQL node and queries its status, whether Acked or Patroni runs the server."""
 
+import base64
+import hashlib
+import hmac
 import re
+import secrets
 from collections.abc import Iterable, Mapping
 
 import psycopg
@@ -139,8 +143,7 @@ class PostgresNode:
 
     def schema(self) -> tuple[str, ...]:
         return (
-            "SET password_encryption = 'scram-sha-256'",
-            f"CREATE ROLE acked LOGIN PASSWORD '{self._password}'",
+            f"CREATE ROLE acked LOGIN PASSWORD '{_verifier(self._password)}'",
             # Without this limit, abandoned sessions queue behind a waiting commit and use up all connections.
             "ALTER ROLE acked SET lock_timeout = '3s'",
             "ALTER ROLE acked SET deadlock_timeout = '20ms'",  # clients would time out before the default of 1 s
@@ -278,7 +281,7 @@ async def prepare_cluster(
     await account.write(f"{directory}/pg_hba.conf", "\n".join(HBA))
     if flush:
         await account.machine.flush(f"{account.home}/{directory}/pg_hba.conf")
-    statements = (*schema, f"ALTER ROLE postgres PASSWORD '{password}'")
+    statements = (*schema, f"ALTER ROLE postgres PASSWORD '{_verifier(password)}'")
     without_fsync = () if flush else ("-F",)
     single = ("--single", *without_fsync, "-D", directory, "--exit_on_error=on", "postgres")
     await account.run(f"{programs}/postgres", *single, stdin="\n".join(statements))
@@ -317,6 +320,20 @@ async def packaged_program(machine: Machine, name: str) -> str:
     """Return the path of a program in the newest PostgreSQL package from Debian, or `name` if there is none."""
     result = await machine.run(["find", "/usr/lib/postgresql", "-maxdepth", "3", "-name", name])
     return find_newest(result.stdout.decode(errors="replace").split()) or name
+
+
+def _verifier(password: str) -> str:
+    """Return a password in the form in which PostgreSQL stores it for SCRAM-SHA-256 (RFC 5803).
+
+    It has one iteration instead of 4,096, which every client would repeat at each connection. They protect only a
+    password that can be guessed, and Acked's passwords have 128 random bits.
+    """
+    salt = secrets.token_bytes(16)
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, 1)
+    stored_key = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
+    server_key = hmac.digest(salted, b"Server Key", "sha256")
+    fields = (base64.b64encode(field).decode() for field in (salt, stored_key, server_key))
+    return "SCRAM-SHA-256$1:{}${}:{}".format(*fields)
 
 
 def _is_damage(error: BaseException | None) -> bool:

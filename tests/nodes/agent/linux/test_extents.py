@@ -19,6 +19,15 @@ def test_the_systems_files_are_found_and_ours_are_left_out(tmp_path: Path) -> No
     assert found == ["log/1", "meta"]
 
 
+def test_a_file_has_changed_even_if_a_program_has_backdated_it(tmp_path: Path) -> None:
+    path = tmp_path / "log"
+    path.touch()
+    os.utime(path, (0, 0))
+    changed_ns = path.stat().st_ctime_ns
+    assert extents.files(tmp_path, changed_since_ns=changed_ns) == [path]
+    assert extents.files(tmp_path, changed_since_ns=changed_ns + 1) == []
+
+
 def test_only_extents_placed_on_the_device_count_as_blocks(tmp_path: Path) -> None:
     path = tmp_path / "log"
     with path.open("wb") as file:

@@ -113,6 +113,20 @@ def test_some_power_cuts_tear_unflushed_data(tmp_path: Path) -> None:
     on_cluster(what_remains, tmp_path, machines=1)
 
 
+async def what_counts_as_flushed(cluster: LocalCluster) -> None:
+    n1 = cluster.machines["n1"]
+    mounted_ns = n1.disk.flushed_ns
+    await n1.flush(n1.directory)
+    await n1.flush("/proc", file_system=True)
+    assert n1.disk.flushed_ns == mounted_ns > 0
+    await n1.flush(await n1.directory_of("nobody"), file_system=True)
+    assert n1.disk.flushed_ns > mounted_ns
+
+
+def test_a_power_cut_skips_older_files_only_after_a_flush_of_the_whole_disk(tmp_path: Path) -> None:
+    on_cluster(what_counts_as_flushed, tmp_path, machines=1)
+
+
 RENAME = """
 import os
 home = os.environ["HOME"]

@@ -518,6 +518,7 @@ def _distinct_rows(columns: Sequence[Ints], length: int) -> tuple[list[int], Int
     if not length:
         return [], codes
     for column in columns:
-        combined = codes * (int(column.max()) + 1) + column
-        _, first_indexes, codes = np.unique(combined, return_index=True, return_inverse=True)
+        if column.min() < column.max():
+            combined = codes * (int(column.max()) + 1) + column
+            _, first_indexes, codes = np.unique(combined, return_index=True, return_inverse=True)
     return first_indexes.tolist(), codes

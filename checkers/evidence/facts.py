@@ -13,7 +13,7 @@ An *epoch* is Raft's term. The *final state* is the data read from the *final pr
 """
 
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from itertools import zip_longest
 
@@ -296,7 +296,14 @@ class RunFacts(RecordedRun, frozen=True, kw_only=True):
 
     def rows_of(self, key: str) -> Ints:
         """Return the ledger's rows of the writes to a key."""
-        return self.derived(_rows_by_key).get(key, np.zeros(0, np.int64))
+        rows, starts = self.derived(_rows_by_key)
+        code = self.key_codes.get(key)
+        return rows[:0] if code is None else rows[starts[code] : starts[code + 1]]
+
+    @cached_property
+    def key_codes(self) -> Mapping[str, int]:
+        """The index of each key in `ledger.keys`."""
+        return {key: code for code, key in enumerate(self.ledger.keys)}
 
     def write_of(self, key: str, value: int) -> LedgerRow | None:
         """Return the write of `value` to `key`, or None if no client wrote it."""
@@ -318,10 +325,11 @@ def _new_facts(run: RecordedRun) -> RunFacts:
     return RunFacts(**asdict(run))
 
 
-def _rows_by_key(facts: RunFacts) -> dict[str, Ints]:
+def _rows_by_key(facts: RunFacts) -> tuple[Ints, Ints]:
+    """Return the ledger's rows in the order of their keys, and the index at which each key's rows start."""
     ledger = facts.ledger
-    rows = np.split(np.argsort(ledger.key, kind="stable"), np.cumsum(np.bincount(ledger.key)))
-    return dict(zip(ledger.keys, rows, strict=False))
+    counts = np.bincount(ledger.key, minlength=len(ledger.keys))
+    return np.argsort(ledger.key, kind="stable"), np.append(0, np.cumsum(counts))
 
 
 def _surviving_writes_by_log(facts: RunFacts) -> dict[str | None, tuple[Ints, Ints]]:
@@ -333,7 +341,8 @@ def _surviving_writes_by_log(facts: RunFacts) -> dict[str | None, tuple[Ints, In
     survived = ledger.acknowledged() & ledger.present
     by_key = {}
     one_log = any(sample.offset is not None for sample in facts.statuses)
-    logs = [(None, np.arange(len(survived)))] if one_log else facts.derived(_rows_by_key).items()
+    of_keys = ((key, facts.rows_of(key)) for key in ledger.keys_of(~ledger.present))
+    logs = [(None, np.arange(len(survived)))] if one_log else of_keys
     for key, rows in logs:
         if not ledger.present[rows].all():
             ordered = rows[survived[rows]]

@@ -31,6 +31,9 @@ from harness.history.history import FAIL
 KEYED_READS = ("get", "get_within", "peek")
 """The operations that name the keys that they read."""
 
+_BLIND_WRITES = ("append", "add", "put")
+"""If one of these operations returns nothing, it has shown no element."""
+
 
 class OrdinaryReads:
     """Masks over the operations of a run's history. Get an instance with `facts.derived(OrdinaryReads)`.
@@ -43,15 +46,17 @@ class OrdinaryReads:
         ledger = facts.ledger
         self._codes = {key: code for code, key in enumerate(dict.fromkeys((*ledger.final, *ledger.keys)))}
         """The keys of the final state come first. All keys that no client wrote have the code `len(_codes)`."""
-        parts = _regular_parts(ledger)
-        rows = np.flatnonzero(facts.history.columns.answered)
+        regular = _regular_parts(ledger)
+        columns = facts.history.columns
+        has_result = np.array([value is not None for value in columns.value.tolist()], np.bool_)
+        rows = np.flatnonzero(columns.answered & (has_result | ~columns.named(*_BLIND_WRITES)))
         views = array("q")
-        for index, operation in enumerate(facts.history.columns.at(rows)):
+        for index, operation in enumerate(columns.at(rows)):
             shown = facts.workload.sees_by_key(operation)
             if operation.f in KEYED_READS and len(shown) != len(keys_read(operation)):
                 shown = list(({key: [] for key in keys_read(operation)} | dict(shown)).items())
             for key, values in shown:
-                is_prefix = values == parts.get(key, [])[: len(values)]
+                is_prefix = tuple(values) == regular.get(key, ())[: len(values)]
                 views.fromlist([index, self._codes.get(key, len(self._codes)), len(values), is_prefix])
         indexes, self._key, self._length, prefixes = np.asarray(views).reshape(-1, 4).T
         self._row = rows[indexes]
@@ -125,7 +130,7 @@ class OrdinaryReads:
         return operations
 
 
-def _regular_parts(ledger: Ledger) -> Mapping[str, list[int]]:
+def _regular_parts(ledger: Ledger) -> Mapping[str, tuple[int, ...]]:
     """Return the final values of each key, up to the first one that is repeated or whose write failed."""
     index = ledger.index
     is_irregular = index.is_repeat.copy()
@@ -133,4 +138,4 @@ def _regular_parts(ledger: Ledger) -> Mapping[str, list[int]]:
     irregular = np.append(np.flatnonzero(is_irregular), index.starts[-1])
     lengths = irregular[np.searchsorted(irregular, index.starts[:-1])] - index.starts[:-1]
     limits = zip(ledger.final.items(), lengths.tolist(), strict=True)
-    return {key: list(values[:length]) for (key, values), length in limits}
+    return {key: values[:length] for (key, values), length in limits}

@@ -11,17 +11,19 @@ primary, because the cluster never depended on what n1 had flushed.
 
 import math
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 from msgspec.structs import replace
+lazy import numpy as np
 
 from harness.analysis import corruption
 from harness.api.checker import RecordedRun
 from harness.api.configuration import FaultPattern
 from harness.api.injection import UNRELIABLE_DISK, Effect, Injection
-from harness.history.history import Operation, Outcome
+from harness.history.history import Operation
 from harness.record.result import RootCause
 from harness.verdict import Verdict
+lazy from harness.history.columns import Ints
 
 _ENDS_PROCESS = (Effect.KILLED, Effect.PARTLY_KILLED, Effect.MEMORY_LOST)
 _STOPS_NODE = (*_ENDS_PROCESS, Effect.PAUSED)
@@ -56,8 +58,11 @@ class _Timeline:
     def __init__(self, run: RecordedRun) -> None:
         self._run = run
         self._injections = [injection for injection in run.injections if not injection.idle]
-        acknowledged = (op for op in run.history if op.outcome is Outcome.OK and op.node)
-        self._writes = [op for op in acknowledged if run.workload.writes(op)]
+        self._columns = run.history.columns
+        rows = np.flatnonzero(np.bincount(run.history.written(run.workload.writes).row))
+        has_node = self._columns.node[rows].astype(np.bool_)
+        self._writes = rows[self._columns.answered[rows] & has_node]
+        """The rows of the acknowledged writes that name their node."""
 
     def patterns(self, until_ns: float) -> Iterator[FaultPattern]:
         """Yield each pattern of the injections up to a time, at least once."""
@@ -86,8 +91,11 @@ class _Timeline:
                 yield FaultPattern.REPLICA_POWER_CUT
             if injection.has_effect(Effect.SLOWED, Effect.FLUSHES_STALLED):
                 yield FaultPattern.SLOW_REPLICA
-        later_writes = self._writes_after(injection)
-        if any(self._had_no_replica(write) for write in later_writes if _is_during(write, injection)):
+        later = self._writes_after(injection)
+        unhealed = self._columns.at(
+            later[self._columns.return_ns[later] <= (injection.healing_ns or math.inf)]
+        )
+        if any(self._had_no_replica(write) for write in unhealed if _is_during(write, injection)):
             yield FaultPattern.PRIMARY_ALONE
         resumed = any(old != primary == new for old, new in pairwise(self._primaries_after(injection)))
         reinstating = (other for other in self._injections if other.has_effect(*_REINSTATES))
@@ -98,19 +106,19 @@ class _Timeline:
             yield FaultPattern.STALE_PRIMARY
 
     def _primary_before(self, injection: Injection) -> str | None:
-        earlier = (write for write in reversed(self._writes) if (write.return_ns or 0) < injection.from_ns)
-        return next(
-            (write.node for write in earlier), injection.primary or self._run.state.startup.first_primary
-        )
+        earlier = self._writes[self._columns.return_ns[self._writes] < injection.from_ns]
+        last_nodes: list[str] = self._columns.node[earlier[-1:]].tolist()
+        return next(iter(last_nodes), injection.primary or self._run.state.startup.first_primary)
 
-    def _writes_after(self, injection: Injection) -> Sequence[Operation]:
-        return [
-            write for write in self._writes if write.call_ns >= (injection.injected_ns or injection.from_ns)
+    def _writes_after(self, injection: Injection) -> Ints:
+        return self._writes[
+            self._columns.call_ns[self._writes] >= (injection.injected_ns or injection.from_ns)
         ]
 
     def _primaries_after(self, injection: Injection) -> Sequence[str]:
-        nodes = [write.node for write in self._writes_after(injection)]
-        return [node for node in (*nodes, self._run.final_primary) if node]
+        """Return the nodes that acknowledged the later writes, in their order, and then the final primary."""
+        nodes = self._columns.node[self._writes_after(injection)].tolist()
+        return [node for node, _ in groupby((*nodes, self._run.final_primary)) if node]
 
     def _fails_over(self, primary: str, injection: Injection) -> bool:
         """Return whether the primary was replaced after the injection, other than by a switchover."""

@@ -54,19 +54,19 @@ class Columns(Struct, frozen=True, kw_only=True, eq=False, dict=True):
     def of(fields: Fields) -> Columns:
         """Convert the fields of operations. An outcome of None means INFO, and a negative position means None."""
         return Columns(
-            id=np.array(fields["id"], np.int64),
-            process=np.array(fields["process"], np.int64),
+            id=_integers(fields["id"]),
+            process=_integers(fields["process"]),
             f=_texts(fields["f"]),
-            call_ns=np.array(fields["call_ns"], np.int64),
+            call_ns=_integers(fields["call_ns"]),
             args=objects(fields["args"]),
             node=_texts(fields["node"]),
             forwarded_by=_texts(fields["forwarded_by"]),
             return_ns=_optional_integers(fields["return_ns"]),
-            outcome=np.fromiter(map(_CODES.__getitem__, fields["outcome"]), np.int8),
+            outcome=np.array(bytearray(map(_CODES.__getitem__, fields["outcome"])), np.int8),
             value=objects(fields["value"]),
             epoch=_optional_integers(fields["epoch"]),
             offset=_optional_integers(fields["offset"]),
-            degraded=np.array(fields["degraded"], np.bool_),
+            degraded=np.array(bytearray(fields["degraded"]), np.bool_),
             error=_texts(fields["error"]),
         )
 
@@ -172,19 +172,27 @@ def fields_of[T: Struct](kind: type[T], records: Sequence[T]) -> Fields:
     return dict(zip(kind.__struct_fields__, zip(*map(astuple, records), strict=True), strict=True))
 
 
-def objects(values: Iterable[Any]) -> Objects:
+def objects(values: Sequence[Any]) -> Objects:
     """Return an array with one element for each value, even if the values are lists."""
-    return np.fromiter(values, np.object_)
+    return np.fromiter(values, np.object_, len(values))
 
 
 def _texts(values: Sequence[str | None]) -> Objects:
     """Equal strings become one object, to save memory."""
     shared = {value: value for value in set(values)}
-    return objects(map(shared.__getitem__, values))
+    if len(shared) == 1:
+        return np.repeat(objects(values[:1]), len(values))
+    return np.fromiter(map(shared.__getitem__, values), np.object_, len(values))
+
+
+def _integers(values: Sequence[int]) -> Ints:
+    return np.array(array("q", values))  # much faster than a direct conversion
 
 
 def _optional_integers(values: Sequence[int | None]) -> Ints:
-    return np.maximum(np.array([-1 if value is None else value for value in values], np.int64), -1)
+    if values.count(None) == len(values):
+        return np.full(len(values), -1)
+    return np.maximum(_integers([-1 if value is None else value for value in values]), -1)
 
 
 def _operations(columns: Columns) -> Iterator[Operation]:

@@ -3,7 +3,9 @@
 import functools
 from typing import Any
 
-_ONLY_INTEGERS = frozenset({int})
+import msgspec
+
+_OF_INTEGER_LISTS = b"0123456789-,[]"
 
 
 class Keyword(str):
@@ -15,13 +17,17 @@ class Keyword(str):
 def write(value: Any) -> str:
     """Return a value as one line of EDN. Only a `Keyword` is written as a keyword."""
     kind = type(value)
-    if kind is list:
-        # Lists of integers are most of a history. Python writes them as EDN does, except for the commas.
-        if len(value) > 2 and _ONLY_INTEGERS.issuperset(map(type, value)):
-            return repr(value).replace(",", "")
-        return f"[{' '.join([write(item) for item in value])}]"
     if kind is str:
         return _string(value)
+    if kind is int:
+        return str(value)
+    if kind is list:
+        # Lists of integers are most of a history. JSON writes them as EDN does, except for the commas.
+        if len(value) > 2 and type(value[0]) is int:
+            as_json = msgspec.json.encode(value)
+            if not as_json.translate(None, _OF_INTEGER_LISTS):
+                return as_json.replace(b",", b" ").decode()
+        return f"[{' '.join(map(write, value))}]"
     if kind is Keyword:
         return f":{value}"
     if kind is bool:

@@ -18,7 +18,7 @@ import heapq
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -34,31 +34,48 @@ _TRANSACTION = "txn"
 _NAME = re.compile(r"[\w.*+!?$%&=<>/-]+", re.ASCII)
 
 
-class JepsenMap(Struct, kw_only=True, omit_defaults=True):
+class JepsenMap(Struct, omit_defaults=True, gc=False):
     """The invocation or the completion of an operation. `index` is set when its place is known."""
 
     type: str
     process: int
     f: str
     value: Any
+    """As `Format.value` returns it."""
     node: str | None = None
     error: str | None = None
-    time: int
+    time: int = -1
     index: int = -1
 
 
+class Format(NamedTuple):
+    """How to write a map. Its value is written beforehand, because both maps of a write have the same one."""
+
+    value: Callable[[Any], Any]
+    line: Callable[[JepsenMap], bytes]
+
+
 def _edn_line(entry: JepsenMap) -> bytes:
-    node = "" if entry.node is None else f", :node {edn.write(entry.node)}"
-    error = "" if entry.error is None else f", :error {edn.write(entry.error)}"
     return (
-        f"{{:type :{entry.type}, :process {entry.process}, :f {edn.write(entry.f)}, "
-        f":value {edn.write(entry.value)}{node}{error}, :time {entry.time}, :index {entry.index}}}"
+        f"{{:type :{entry.type}, :process {entry.process}, :f {_edn_name(entry.f)}, :value {entry.value}"
+        f"{_edn_origin(entry.node, entry.error)}, :time {entry.time}, :index {entry.index}}}"
     ).encode()
 
 
-FORMATS: Mapping[str, Callable[[JepsenMap], bytes]] = {
-    "edn": _edn_line,
-    "json": msgspec.json.Encoder(enc_hook=str).encode,  # a keyword becomes a string
+_edn_name = functools.lru_cache(maxsize=1000, typed=True)(edn.write)
+
+
+@functools.lru_cache(maxsize=1000)
+def _edn_origin(node: str | None, error: str | None) -> str:
+    fields = {"node": node, "error": error}
+    return "".join(f", :{name} {edn.write(text)}" for name, text in fields.items() if text is not None)
+
+
+FORMATS: Mapping[str, Format] = {
+    "edn": Format(edn.write, _edn_line),
+    "json": Format(
+        lambda value: value, msgspec.json.Encoder(enc_hook=str).encode
+    ),  # a keyword becomes a string
 }
 
 
@@ -74,17 +91,17 @@ def export(
 
     Raises DirectoryError if the disk is full, and UsageError if the file cannot be written for another reason.
     """
-    encode = FORMATS[target]
+    write_value, write_line = FORMATS[target]
     count = 0
     with safe_io.explain_write_errors(path), open_file(path) as file:
-        for index, entry in enumerate(_in_time_order(operations)):
+        for index, entry in enumerate(_in_time_order(operations, write_value)):
             entry.index = index
             count += entry.type == "invoke"
-            file.write(encode(entry) + b"\n")
+            file.write(write_line(entry) + b"\n")
     return count
 
 
-def _in_time_order(operations: Iterable[Operation]) -> Iterator[JepsenMap]:
+def _in_time_order(operations: Iterable[Operation], write_value: Callable[[Any], Any]) -> Iterator[JepsenMap]:
     """Yield the invocations and completions, ordered by time and then by operation id.
 
     An invocation names the node that answered, so it waits for its operation to return. Only the operations since
@@ -94,7 +111,7 @@ def _in_time_order(operations: Iterable[Operation]) -> Iterator[JepsenMap]:
     for operation in _in_call_order(operations):
         while completions and completions[0][0] <= operation.call_ns:
             yield heapq.heappop(completions)[2]
-        invocation, completion = _maps(operation)
+        invocation, completion = _maps(operation, write_value)
         yield invocation
         if completion is not None:
             heapq.heappush(completions, (completion.time, operation.id, completion))
@@ -114,33 +131,24 @@ def _in_call_order(operations: Iterable[Operation]) -> Iterator[Operation]:
     assert not waiting, "the ids of a history have no gaps"
 
 
-def _maps(operation: Operation) -> tuple[JepsenMap, JepsenMap | None]:
+def _maps(operation: Operation, write_value: Callable[[Any], Any]) -> tuple[JepsenMap, JepsenMap | None]:
     """Return the invocation of an operation, and its completion if it has returned."""
+    name = operation.f
     is_keyed = _is_keyed(operation)
-    f = _keyword(_NAMES.get(operation.f, operation.f) if is_keyed else operation.f)
-    value = _call_value(operation, is_keyed=is_keyed)
-    process = operation.process
-    node = operation.node
-    invocation = JepsenMap(
-        type="invoke", process=process, f=f, value=value, node=node, time=operation.call_ns
-    )
+    f = _keyword(_NAMES.get(name, name) if is_keyed else name)
+    call_value = _call_value(operation, is_keyed=is_keyed)
+    written = write_value(call_value)
+    invocation = JepsenMap("invoke", operation.process, f, written, operation.node, None, operation.call_ns)
     if operation.return_ns is None:
         return invocation, None
     outcome = operation.outcome
     if outcome is Outcome.OK:
-        is_refused = is_keyed and operation.f in ("cas", "delete") and operation.value is not True
-        if is_refused:
+        if is_keyed and name in ("cas", "delete") and operation.value is not True:
             outcome = Outcome.FAIL
-        else:
-            value = _return_value(operation, value, is_keyed=is_keyed)
+        elif (value := _return_value(operation, call_value, is_keyed=is_keyed)) is not call_value:
+            written = write_value(value)
     completion = JepsenMap(
-        type=str(outcome),
-        process=process,
-        f=f,
-        value=value,
-        node=node,
-        error=operation.error,
-        time=operation.return_ns,
+        outcome, operation.process, f, written, operation.node, operation.error, operation.return_ns
     )
     return invocation, completion
 

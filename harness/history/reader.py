@@ -122,7 +122,8 @@ def _columns(calls: Sequence[Line], returns: Sequence[Line], mask: Callable[[str
     nodes = list(zip(called["node"], fields["node"], strict=True))
     fields["node"] = [asked if node is None else node for asked, node in nodes]
     fields["forwarded_by"] = [None if node is None or node == asked else asked for asked, node in nodes]
-    fields["error"] = [error and mask(error) for error in fields["error"]]
+    if any(fields["error"]):
+        fields["error"] = [error and mask(error) for error in fields["error"]]
     return Columns.of(fields)
 
 

@@ -140,10 +140,10 @@ def select_detailed(
 def _by_distance(plotted: PlottedOperations, moments_ns: Sequence[int]) -> Ints:
     """Sort the operation indices by how many operations lie between each one and the nearest given time."""
     by_time = np.argsort(plotted.at_ns, kind="stable")
-    places = np.arange(len(plotted.at_ns))
-    moments = np.unique(np.searchsorted(plotted.at_ns[by_time], moments_ns or [0]))
-    after = np.searchsorted(moments, places)
-    distance: Ints = np.minimum(*(abs(moments.take(after - back, mode="clip") - places) for back in (0, 1)))
+    moments = np.unique(np.searchsorted(plotted.at_ns, moments_ns or [0], sorter=by_time))
+    # Each moment is the nearest one for the places up to halfway to the next.
+    ends = np.append((moments[:-1] + moments[1:]) // 2 + 1, len(by_time)).clip(max=len(by_time))
+    distance = abs(np.repeat(moments, np.diff(ends, prepend=0)) - np.arange(len(by_time)))
     return by_time[np.argsort(distance, kind="stable")]
 
 

@@ -28,7 +28,7 @@ _OTHER_SYSTEMS = (
 
 _VARIABLE_TEXT = {
     re.escape(str(CACHE)) + r"(/[0-9a-f]{12})+": "CACHE",
-    r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d[\d:.+]*Z?": "DATE",
+    r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d[\d:.+]*Z?( to \d\d:\d\d)?": "DATE",
     r"(?m)^\.seconds = .*": ".seconds = DURATION",
     r"(?m) in( \d+[hms])+$| in \d+:\d\d:\d\d": " in DURATION",
 }

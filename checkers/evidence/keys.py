@@ -118,7 +118,7 @@ def _attempted(run: RecordedRun, until_ns: int) -> Iterator[Operation]:
 
 def _last_ids(run: RecordedRun, until_ns: int) -> dict[str, int]:
     """Return the id of the last operation on each key."""
-    last_ids = {}
+    last_ids: dict[str, int] = {}
     for operation in _attempted(run, until_ns):
         if operation.f == "txn":
             last_ids.update((step[1], operation.id) for step in operation.args[0])

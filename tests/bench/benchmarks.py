@@ -119,7 +119,7 @@ def _check(space: Workspace, operations: int) -> Cost:
 
 
 def _export(space: Workspace, operations: int) -> Cost:
-    return space.acked("export", long_run(space, operations), "--out", space.new_path(".edn"))
+    return space.acked("export", long_run(space, operations), "--trust", "--out", space.new_path(".edn"))
 
 
 def _merge(space: Workspace, runs: int) -> Cost:

@@ -73,7 +73,7 @@ from harness.api.checker import (
     not_applicable,
     result_of,
 )
-from harness.history.history import INFO, OK
+from harness.history.operation import INFO, OK
 from harness.text import plural
 
 _ANOMALY = "an element was read and later disappeared"

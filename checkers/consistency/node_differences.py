@@ -26,7 +26,7 @@ from checkers.evidence.keys import elements_of, increments
 from checkers.evidence.ledger import LedgerRow
 from harness.api.checker import RecordedRun, is_final_read
 from harness.api.workload import DELETED
-from harness.history.history import INFO, OK
+from harness.history.operation import INFO, OK
 
 Views = Mapping[str, Any]
 """The view of one key on each node."""

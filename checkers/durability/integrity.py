@@ -57,7 +57,7 @@ from harness.api.checker import (
     violation,
 )
 from harness.api.workload import SetWorkload
-from harness.history.history import FAIL, INFO
+from harness.history.operation import FAIL, INFO
 from harness.text import plural
 
 EXPLANATIONS = 10

@@ -25,7 +25,7 @@ from checkers.evidence.read_guarantees import ReadGuarantees
 from checkers.evidence.surviving_writes import SurvivingWrites
 from harness.api.checker import Element, Operation
 from harness.api.workload import DELETED
-from harness.history.history import FAIL
+from harness.history.operation import FAIL
 
 
 class OrderViolation(Struct, frozen=True, kw_only=True):

@@ -12,7 +12,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.keys import NODE_READS
 from checkers.evidence.ledger import LedgerRow
 from harness.api.checker import Operation, Outcome
-from harness.history.history import FAIL
+from harness.history.operation import FAIL
 
 
 class LostBranches(Struct, frozen=True):

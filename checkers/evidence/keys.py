@@ -22,7 +22,7 @@ from checkers.evidence.fault_effects import FOREVER, restored_ns
 from checkers.evidence.text import names
 from harness.api.checker import CheckResult, Finding, Operation, Outcome, RecordedRun, inconclusive_finding
 from harness.api.workload import Element, takes
-from harness.history.history import FAIL, OK
+from harness.history.operation import FAIL, OK
 
 _MODEL_NAMES: Mapping[str, str] = {
     "get": "read", "put": "write", "cas": "cas", "append": "append", "add": "add", "increment": "increment",

@@ -23,7 +23,8 @@ from checkers.evidence.final_index import FinalIndex, index_final_state
 from harness.api.checker import Element, Operation, RecordedRun, is_final_read
 from harness.api.workload import DELETED, SetWorkload
 from harness.history.columns import Ints, Mask, Objects, Written, coded
-from harness.history.history import FAIL, OK, History
+from harness.history.history import History
+from harness.history.operation import FAIL, OK
 
 
 class LedgerRow(Struct, frozen=True, kw_only=True):

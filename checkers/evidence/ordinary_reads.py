@@ -26,7 +26,7 @@ from checkers.evidence.facts import RunFacts
 from checkers.evidence.fault_effects import FOREVER
 from checkers.evidence.ledger import Ledger, keys_read
 from harness.history.columns import Ints, Mask
-from harness.history.history import FAIL
+from harness.history.operation import FAIL
 
 KEYED_READS = ("get", "get_within", "peek")
 """The operations that name the keys that they read."""

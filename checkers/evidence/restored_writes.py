@@ -57,7 +57,7 @@ from harness.api.injection import LogPosition
 from harness.api.run_state import Ending, Recovery
 from harness.api.workload import DELETED
 from harness.history.columns import Ints, Mask
-from harness.history.history import FAIL, INFO
+from harness.history.operation import FAIL, INFO
 
 
 class Requirement(enum.Enum):

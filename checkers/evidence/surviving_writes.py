@@ -38,7 +38,7 @@ from harness.api.checker import (
     not_applicable,
 )
 from harness.history.columns import Ints
-from harness.history.history import FAIL, OK
+from harness.history.operation import FAIL, OK
 from harness.text import plural
 
 CACHED_KEYS = 256

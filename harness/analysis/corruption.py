@@ -8,7 +8,7 @@ from operator import attrgetter
 from harness.analysis import log_quotes
 from harness.api.checker import RecordedRun
 from harness.api.interfaces import BY_THE_END, Corruption
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 from harness.record.recording import Recording
 from harness.record.result import LogQuote
 

@@ -20,7 +20,7 @@ from harness.analysis import corruption
 from harness.api.checker import RecordedRun
 from harness.api.configuration import FaultPattern
 from harness.api.injection import UNRELIABLE_DISK, Effect, Injection
-from harness.history.history import Operation
+from harness.history.operation import Operation
 from harness.record.result import RootCause
 from harness.verdict import Verdict
 lazy from harness.history.columns import Ints

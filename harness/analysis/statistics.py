@@ -26,7 +26,8 @@ lazy import numpy as np
 from harness.api.injection import Injection
 from harness.api.run_state import RunState
 from harness.api.workload import DELETED, Workload
-from harness.history.history import FAIL, INFO, OK, OUTCOMES, History
+from harness.history.history import History
+from harness.history.operation import FAIL, INFO, OK, OUTCOMES
 from harness.record.result import P99_WRITES, Disturbance, InjectionStatistics, Latency, Outage, Timing
 from harness.record.starvation import StarvationPeriod
 from harness.text import fault_of

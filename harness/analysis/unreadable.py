@@ -21,7 +21,7 @@ from harness.api.checker import RecordedRun
 from harness.api.injection import UNRELIABLE_DISK, Effect, Injection
 from harness.api.server_failures import AbsenceKind
 from harness.api.workload import DELETED
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 
 _IMPAIRING = {*server_failures.MAY_STOP_A_SERVER, Effect.PROMOTED, Effect.UNFENCED}
 

@@ -48,7 +48,7 @@ from harness.errors import (
     UnsupportedCheck,
     UsageError,
 )
-from harness.history.history import Reply
+from harness.history.operation import Reply
 from harness.masking import learn_secrets, new_password
 from harness.tasks import together
 

@@ -48,7 +48,8 @@ from harness.api.run_state import RunState
 from harness.api.system import Role
 from harness.api.workload import Element, Workload, is_final_read
 from harness.errors import SettingError
-from harness.history.history import History, Int64, Operation, Outcome
+from harness.history.history import History
+from harness.history.operation import Int64, Operation, Outcome
 from harness.plugins import Plugin
 from harness.verdict import NOT_APPLICABLE, Verdict, merge
 

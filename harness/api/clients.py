@@ -22,7 +22,7 @@ import msgspec
 
 from harness.errors import DoesNotExist, MissingError, NodeError, OperationFailed, UsageError
 from harness.files.scratch import Scratch
-from harness.history.history import Reply
+from harness.history.operation import Reply
 
 HELLO_S = 30.0
 """How long a client program may take to answer its first request."""

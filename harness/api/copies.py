@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from harness.api.events import Medium
-from harness.history.history import Int64
+from harness.history.operation import Int64
 
 
 class CopyLoss(enum.StrEnum):

@@ -12,7 +12,7 @@ import enum
 
 from msgspec import Struct
 
-from harness.history.history import Int64
+from harness.history.operation import Int64
 
 
 class Medium(enum.StrEnum):

@@ -14,7 +14,7 @@ from typing import Any, Protocol, runtime_checkable
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.history.history import Invocation, Operation
+from harness.history.operation import Invocation, Operation
 from harness.randomness import Draws, advance
 
 

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
-from harness.history.history import Int64
+from harness.history.operation import Int64
 
 
 class Effect(enum.StrEnum):

@@ -4,7 +4,8 @@ from msgspec import Struct
 
 from harness.api.injection import Injection
 from harness.api.system import Role
-from harness.history.history import Clock, Int64, Operation
+from harness.history.history import Clock
+from harness.history.operation import Int64, Operation
 
 NODE_READS = "node-reads"
 """The name of the check that evaluates each `NodeReading`."""

@@ -11,7 +11,7 @@ from harness.api import generator
 from harness.api.generator import Context, Generator, lift
 from harness.api.options import Options
 from harness.errors import UsageError
-from harness.history.history import Invocation, Operation, Outcome
+from harness.history.operation import Invocation, Operation, Outcome
 from harness.plugins import Plugin
 lazy from harness.api.system import System
 

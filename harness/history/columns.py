@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, astuple
 from numpy.typing import NDArray
 
-from harness.history.history import INFO, OK, OUTCOMES, Operation
+from harness.history.operation import INFO, OK, OUTCOMES, Operation
 
 Ints = NDArray[np.int64]
 Mask = NDArray[np.bool_]

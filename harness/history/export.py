@@ -25,7 +25,7 @@ from msgspec import Struct
 
 from harness.files import safe_io
 from harness.history import edn
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 
 _NAMES: Mapping[str, str] = {"put": "write", "get": "read", "increment": "add"}
 _KEYED = frozenset({"put", "get", "cas", "add", "append", "increment"})

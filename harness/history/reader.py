@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from harness.errors import DamagedError
 from harness.files import safe_io
-from harness.history.history import History, Operation, Origin
+from harness.history.history import History, Origin
 from harness.history.json_lines import DAMAGE
+from harness.history.operation import Operation
 from harness.history.recorder import Line, read_header
 from harness.masking import Mask
 lazy from harness.history.columns import Columns, fields_of, objects

@@ -21,8 +21,9 @@ from msgspec import Struct
 
 from harness.errors import DamagedError, DirectoryError, HarnessError
 from harness.files import known_secrets, safe_io
-from harness.history.history import Int64, Invocation, Origin, Outcome, Reply
+from harness.history.history import Origin
 from harness.history.json_lines import DAMAGE
+from harness.history.operation import Int64, Invocation, Outcome, Reply
 
 FLUSH_S = 0.05
 """How long a line may wait in memory."""

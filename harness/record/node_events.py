@@ -28,7 +28,8 @@ from harness.api.system import System
 from harness.errors import DamagedError, DirectoryError
 from harness.files import known_secrets
 from harness.history import json_lines
-from harness.history.history import Int64, Origin
+from harness.history.history import Origin
+from harness.history.operation import Int64
 from harness.history.recorder import LineFile, Spool
 
 DIRECTORY = "evidence"

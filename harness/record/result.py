@@ -19,7 +19,7 @@ from harness.api.injection import Injection
 from harness.api.losses import RestoreLosses, Rpo, with_restores
 from harness.api.progress import NODE_READS
 from harness.api.run_state import RunState
-from harness.history.history import Int64
+from harness.history.operation import Int64
 from harness.record.disk_log import DiskLogTally
 from harness.record.formats import FORMAT
 from harness.text import lost_of, plural

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from harness.api.steps import Round, Steps, numbered, walk
-from harness.history.history import Int64
+from harness.history.operation import Int64
 from harness.record.result import PreconditionResult
 
 WHOLE = ""

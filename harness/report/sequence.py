@@ -32,7 +32,7 @@ from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.api.workload import Workload, is_final_read
 from harness.history.columns import Ints
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 from harness.record.recording import Recording
 from harness.record.result import RootCause, ranges
 from harness.report import summary_text

@@ -43,7 +43,8 @@ from harness.api.progress import ProgressHooks, StatusSample
 from harness.api.run_state import Postmortem, Recovery, RunState, Skip
 from harness.api.steps import conditions_in, rounds_in
 from harness.api.system import NodeStatus
-from harness.history.history import HOST_TIME, Clock, Invocation, Operation, Origin
+from harness.history.history import HOST_TIME, Clock, Origin
+from harness.history.operation import Invocation, Operation
 from harness.history.recorder import LineFile, Recorder, Spool
 from harness.record.node_events import EvidenceRecorder
 from harness.record.recording import InjectionLog, Recording

@@ -13,7 +13,7 @@ from pathlib import Path
 from harness.api.capabilities import LoggedDisk
 from harness.api.machine import ClusterConfig
 from harness.features.disk_log.stored_values import StoredValues
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from nodes.backends.local.backend import LocalBackend, LocalCluster
 
 WRITER = """

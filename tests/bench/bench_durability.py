@@ -29,7 +29,8 @@ from harness.api.events import Cause, Elected, Medium, NodeEvent, Stored
 from harness.api.generator import Context
 from harness.api.injection import Effect, Evidence, Injection, Stall
 from harness.api.run_state import Ending, Recovery, RunState
-from harness.history.history import Invocation, Origin, Outcome, Reply
+from harness.history.history import Origin
+from harness.history.operation import Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import Recorder, Spool
 from harness.scenario.workloads.standard import append

@@ -7,7 +7,7 @@ import pytest
 
 from harness.api import Mode, NodeError, OperationFailed, Reply
 from harness.api.sql import INVARIANT
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from harness.history.reader import read_recorded
 from harness.record.recording import Recording
 from harness.record.result import RunResult

@@ -3,7 +3,7 @@
 import pytest
 
 from harness.api import Mode
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.scenario.scenario import Scenario

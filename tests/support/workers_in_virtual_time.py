@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from harness.api.generator import Blocked, Context, Generator, Source, Wait, lift
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from harness.randomness import Draws
 
 

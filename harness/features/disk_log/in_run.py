@@ -29,7 +29,7 @@ from harness.features.disk_log.in_record import check_replays, load_disk_copies
 from harness.features.disk_log.record import DISK_LOG_FILE, DiskLog, Replay
 from harness.features.disk_log.replays import Replayer, disks_of
 from harness.features.disk_log.stored_values import StoredValues
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from harness.randomness import Draws, derive
 from harness.record import formats, run_state
 from harness.run import lifecycle

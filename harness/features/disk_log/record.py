@@ -10,7 +10,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from harness.api.copies import Copy
-from harness.history.history import Int64
+from harness.history.operation import Int64
 
 CHECK = "disk-log"
 DISK_LOG_FILE = "disk_log.json"

@@ -39,7 +39,7 @@ from harness.api.workload import Element
 from harness.features.disk_log import planning
 from harness.features.disk_log.in_record import replay_recording
 from harness.features.disk_log.record import Replay
-from harness.history.history import Invocation, Reply
+from harness.history.operation import Invocation, Reply
 from harness.run.context import RunContext
 from harness.run.ending import EndingPhase
 from harness.run.interrupts import unless

@@ -5,7 +5,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness.api.workload import Element, takes
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from harness.randomness import derive
 
 _TOP_BYTES = range(92, 255)

@@ -27,7 +27,8 @@ from harness.api.injection import Injection
 from harness.api.progress import StatusSample
 from harness.api.system import Role, System
 from harness.history.columns import Ints
-from harness.history.history import History, Operation
+from harness.history.history import History
+from harness.history.operation import Operation
 from harness.record.recording import Recording
 from harness.record.result import RootCause, RunResult, ranges
 from harness.report.timeline import lanes, operations

@@ -19,7 +19,8 @@ from msgspec import Struct
 
 from harness.history import edn
 from harness.history.columns import Ints
-from harness.history.history import OUTCOMES, History, Operation, Outcome
+from harness.history.history import History
+from harness.history.operation import OUTCOMES, Operation, Outcome
 from harness.report.timeline.lanes import safe_label
 from harness.text import quoted
 

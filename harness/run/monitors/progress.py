@@ -24,7 +24,8 @@ from harness.api.interfaces import NodeEvents
 from harness.api.progress import ProgressHooks, StatusSample
 from harness.api.system import NodeStatus, Role, primary_of
 from harness.errors import DirectoryError
-from harness.history.history import Clock, Operation, Outcome
+from harness.history.history import Clock
+from harness.history.operation import Operation, Outcome
 from harness.history.recorder import LineFile, Spool
 from harness.record import run_state
 from harness.record.recording import Recording

@@ -18,7 +18,8 @@ from harness.api.server_failures import AbsenceKind
 from harness.api.system import primary_of
 from harness.api.workload import SetWorkload, Workload
 from harness.errors import NodeError
-from harness.history.history import History, Invocation, Outcome, Reply
+from harness.history.history import History
+from harness.history.operation import Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.record.run_directory import HISTORY_FILE
 from harness.run.context import RunContext

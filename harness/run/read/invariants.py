@@ -9,7 +9,7 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from harness.api.system import Role
-from harness.history.history import Invocation, Outcome
+from harness.history.operation import Invocation, Outcome
 from harness.run.context import RunContext
 from harness.run.monitors.status import ask
 from harness.run.workload.session import harness_session

@@ -22,7 +22,7 @@ from harness.api.capabilities import Switch
 from harness.api.progress import NodeReading
 from harness.api.system import database_pids
 from harness.api.workload import DELETED, TEMPORARY, Element
-from harness.history.history import Invocation, Operation, Outcome
+from harness.history.operation import Invocation, Operation, Outcome
 from harness.run.context import RunContext
 from harness.run.interrupts import Interrupted, unless
 from harness.run.monitors.status import applied_offset, ask

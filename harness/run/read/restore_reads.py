@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from harness.api.system import Role, primary_of
 from harness.api.workload import SetWorkload
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from harness.run.context import RunContext
 from harness.run.monitors.status import ask
 from harness.run.read.final_reads import ATTEMPTS, READ_S

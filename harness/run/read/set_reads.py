@@ -17,7 +17,7 @@ import msgspec
 from harness.api.run_state import Recovery
 from harness.api.workload import SetWorkload
 from harness.errors import UsageError
-from harness.history.history import Invocation, Outcome, Reply
+from harness.history.operation import Invocation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.record.run_directory import HISTORY_FILE
 from harness.run.context import RunContext

@@ -34,7 +34,7 @@ from harness.api.injection import Injection
 from harness.api.interfaces import LogComparison, ManualFailover
 from harness.api.run_state import Recovery
 from harness.api.system import primary_of
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from harness.record import node_events, starvation
 from harness.run.context import RunContext
 from harness.run.monitors.status import ask, describe_status_errors

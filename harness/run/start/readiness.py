@@ -27,7 +27,7 @@ from harness.api.interfaces import ColdStandby
 from harness.api.system import STATUS_S, NodeStatus, Role, System, primary_of
 from harness.api.workload import Element
 from harness.errors import HarnessError, NodeError, UsageError
-from harness.history.history import Invocation, Operation, Outcome
+from harness.history.operation import Invocation, Operation, Outcome
 from harness.run.context import RunContext
 from harness.run.monitors.status import ask, describe
 from harness.run.workload.session import ABSENT_CONFIRMATIONS, CallResult, Session, harness_session

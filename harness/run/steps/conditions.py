@@ -18,7 +18,7 @@ from harness.api.conditions import AFTER_HEAL, ALL, COUNTED_WORK, Condition, Con
 from harness.api.injection import Effect, Injection
 from harness.api.progress import StatusSample
 from harness.api.system import Role
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.record.result import PreconditionResult
 from harness.run.steps import effect_conditions, write_conditions
 from harness.run.steps.window import Observed, Window, has_caught_up, label

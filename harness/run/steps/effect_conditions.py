@@ -12,7 +12,7 @@ from harness.api.fault_scenario import SOME_WRITES
 from harness.api.injection import Effect, Injection
 from harness.api.runbook import POWER_CUT
 from harness.api.system import Role
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.record.result import PreconditionResult
 from harness.run.steps.window import Window, has_caught_up
 from harness.text import plural

@@ -13,7 +13,7 @@ from harness.api.machine import UnexpectedExit
 from harness.api.progress import StatusSample
 from harness.api.runbook import erasures
 from harness.api.system import Role
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 from harness.record.result import PreconditionResult
 from harness.run.monitors.background_work import WorkDone
 

@@ -13,7 +13,7 @@ from statistics import median
 from harness.api.conditions import ConditionKind
 from harness.api.progress import StatusSample
 from harness.api.system import Role
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.record.result import PreconditionResult
 from harness.run.steps.window import Window
 from harness.text import plural

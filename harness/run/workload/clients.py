@@ -24,7 +24,7 @@ from harness.api.injection import Effect
 from harness.api.interfaces import ClientRouting
 from harness.api.run_state import Saturation
 from harness.api.system import primary_of
-from harness.history.history import Invocation, Operation, Outcome
+from harness.history.operation import Invocation, Operation, Outcome
 from harness.run.context import RunContext
 from harness.run.workload.session import CallResult, Session
 

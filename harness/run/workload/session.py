@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from harness.api.clients import Client, find_operation
 from harness.api.system import routed_client
 from harness.errors import DoesNotExist, HarnessError, OperationFailed, UsageError
-from harness.history.history import Invocation, Operation, Outcome, Reply
+from harness.history.operation import Invocation, Operation, Outcome, Reply
 from harness.run.context import RunContext
 from harness.tasks import is_being_cancelled
 

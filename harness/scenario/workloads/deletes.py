@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from harness.api.generator import Context, Decision, Generator
 from harness.api.workload import TEMPORARY
-from harness.history.history import Invocation, Operation, Outcome
+from harness.history.operation import Invocation, Operation, Outcome
 
 _REPLACE_EVERY = 5
 

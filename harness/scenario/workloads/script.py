@@ -14,7 +14,7 @@ from harness.api.generator import BLOCKED, Context, Decision, Generator, Wait, i
 from harness.api.options import HARMLESS, Options
 from harness.api.workload import ARGUMENTS, RESERVED, Element, Workload, reserve, takes
 from harness.errors import SettingError, UsageError
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from harness.limits import MOST_CLIENTS
 from harness.scenario.workloads.standard import StandardWorkload, append, bank, list_append, mixed
 

@@ -10,7 +10,7 @@ from harness.api.generator import Context, Decision, Generator, stateful
 from harness.api.sql import FIRST_NUMBER, INVARIANT, PARAMETER, CustomSql, SqlText, UserSql
 from harness.api.system import System
 from harness.errors import UsageError
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from harness.randomness import Draws
 from harness.scenario import fields, yaml_document
 from harness.scenario.fields import Readers, Validator

@@ -16,7 +16,7 @@ from harness.api.generator import Context, Decision, Generator, stateful
 from harness.api.options import Options
 from harness.api.workload import ARGUMENTS, COUNTER, DELETED, Element, SetWorkload, Workload, takes
 from harness.errors import SettingError
-from harness.history.history import Int64, Invocation, Operation, Outcome
+from harness.history.operation import Int64, Invocation, Operation, Outcome
 from harness.limits import LARGEST_NUMBER, LONGEST_KEY_BYTES
 from harness.randomness import Draws
 from harness.scenario.workloads.deletes import WithDeletes

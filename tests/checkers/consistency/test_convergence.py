@@ -3,7 +3,7 @@ import pytest
 from checkers.consistency.convergence import EXPLANATIONS, Convergence
 from harness.api.progress import StatusSample
 from harness.api.system import Role
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import (
     NODES,

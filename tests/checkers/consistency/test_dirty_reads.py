@@ -6,7 +6,7 @@ from harness.api.contract import Failover, Guarantee, Mode, Visibility
 from harness.api.events import Cause
 from harness.api.progress import StatusSample
 from harness.api.system import Role
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, Script, ms, permitted, result_text
 

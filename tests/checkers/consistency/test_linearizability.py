@@ -7,7 +7,7 @@ from checkers.evidence.fault_effects import FOREVER
 from checkers.evidence.keys import keys
 from harness.api.checker import CheckResult, Limits
 from harness.api.contract import Mode
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, mixed_script, result_text
 

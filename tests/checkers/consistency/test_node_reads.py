@@ -6,7 +6,8 @@ from msgspec.structs import replace
 from checkers.consistency.node_reads import check_node_reads
 from harness.api.contract import Mode
 from harness.api.progress import NodeReading
-from harness.history.history import Outcome, without_positions
+from harness.history.history import without_positions
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, ms, permitted, result_text
 

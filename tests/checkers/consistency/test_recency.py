@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from checkers.consistency.stale_reads import Recency
 from harness.api.contract import Failover, Mode
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, effects
 

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from checkers.consistency.sessions import EXPLANATIONS, Sessions
 from harness.api.contract import Failover, Mode, Visibility
 from harness.api.events import Cause
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, permitted, result_text
 

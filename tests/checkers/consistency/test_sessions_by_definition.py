@@ -7,7 +7,7 @@ import pytest
 
 from checkers.consistency.sessions import Sessions
 from harness.api.contract import Mode
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 from tests.support.checkers.recorded_runs import MS, Script
 from tests.support.effort import size
 

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from checkers.consistency.stale_reads import Staleness
 from harness.api.contract import Failover, Mode, Visibility
 from harness.api.events import Cause
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script
 

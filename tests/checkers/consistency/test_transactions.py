@@ -10,7 +10,7 @@ from checkers.consistency.transfers import Transfers
 from checkers.durability.lost_writes import Durability
 from harness.analysis.checking import run_checkers
 from harness.api import Mode, SettingError, contract_for
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.scenario.workloads.standard import bank, list_append
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, Script, permitted, result_text

@@ -7,7 +7,7 @@ from checkers.consistency.dirty_reads import DirtyReads
 from checkers.durability.black_box import PROMOTIONS
 from checkers.durability.copies import CopiesAtAck
 from harness.api import Evidence, Failover, Mode, Role
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.durability import classify_loss
 from tests.support.checkers.recorded_runs import NODES, Script, apart, ms, result_text, samples

@@ -9,7 +9,7 @@ from checkers.evidence.copy_holders import count_copies
 from checkers.evidence.facts import facts_of
 from harness.api import Mode, Role
 from harness.api.progress import StatusSample
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from tests.support.checkers.recorded_runs import NODES, Script, ms, samples
 
 

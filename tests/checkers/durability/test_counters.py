@@ -3,7 +3,7 @@ import pytest
 from checkers.durability.lost_writes import Durability
 from harness.api.contract import Mode
 from harness.api.events import Cause
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, mixed_script, result_text
 

@@ -9,7 +9,7 @@ from checkers.consistency.stale_reads import Recency
 from checkers.durability.lost_writes import Durability
 from checkers.evidence.facts import facts_of
 from harness.api.contract import Mode
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, after_final_cut
 

@@ -12,7 +12,7 @@ from harness.api import Evidence, Mode, Role
 from harness.api.injection import Stall, idle
 from harness.api.machine import CLIENTS
 from harness.api.progress import StatusSample
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script, ms, result_text
 

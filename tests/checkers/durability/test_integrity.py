@@ -6,7 +6,7 @@ from checkers.durability.integrity import EXPLANATIONS
 from checkers.durability.lost_writes import Durability
 from harness.api.contract import Mode, Visibility
 from harness.api.events import Cause
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, mixed_script, result_text
 

@@ -7,7 +7,7 @@ from checkers.durability.lost_writes import Durability
 from harness.api.contract import Guarantee
 from harness.api.progress import StatusSample
 from harness.api.system import Role
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from tests.support.checkers.durability import classify_loss
 from tests.support.checkers.recorded_runs import NODES, STOPPED, apart, ms, permitted, read_set, set_script
 

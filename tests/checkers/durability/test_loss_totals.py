@@ -13,7 +13,7 @@ from checkers.durability.classification import Classification, LossStatus, Match
 from checkers.durability.lost_writes import EXPLANATIONS, Durability, LossTotals
 from harness.api.contract import Mode
 from harness.api.losses import Lag
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from tests.support.checkers.recorded_runs import NODES, Script
 
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from checkers.durability.lost_writes import EXPLANATIONS, Durability
 from harness.api.contract import Failover, Guarantee, Mode
 from harness.api.events import Cause, Medium
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.verdict import Verdict
 from tests.support.checkers.durability import check, classify_loss, report_text
 from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, mixed_script, result_text

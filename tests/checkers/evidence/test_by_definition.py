@@ -13,7 +13,7 @@ from checkers.evidence.ledger import read_ledger
 from harness.api.contract import Mode
 from harness.api.events import Cause, Degraded, Elected, Medium, Started, Stored
 from harness.api.injection import Evidence
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from tests.support.checkers.recorded_runs import MS, NODES, STOPPED, Script, mixed_script
 
 SEEDS = 300

@@ -11,7 +11,7 @@ from harness.api.machine import UnexpectedExit
 from harness.api.progress import StatusSample
 from harness.api.run_state import Incidents
 from harness.api.system import Role
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from tests.support.checkers.recorded_runs import NODES, Script, ms
 
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from checkers.evidence.keys import parts, unanswered_transactions
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from tests.support.checkers.recorded_runs import mixed_script
 
 ASKED = [("get", "list-0", None), ("append", "list-1", 5)]

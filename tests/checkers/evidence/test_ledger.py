@@ -3,7 +3,7 @@ import pytest
 
 from checkers.evidence.facts import facts_of
 from checkers.evidence.ledger import read_ledger
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from tests.support.checkers.recorded_runs import STOPPED, Script, mixed_script
 
 

@@ -14,7 +14,7 @@ from checkers.evidence.facts import facts_of
 from checkers.evidence.ordinary_reads import OrdinaryReads
 from harness.api.contract import Mode
 from harness.api.workload import Workload
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.scenario.workloads.standard import append
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import Script

@@ -9,7 +9,7 @@ from harness.analysis import run_analysis
 from harness.api.contract import Failover, Mode
 from harness.api.events import Applied, Cause, Medium, Started, Waiting
 from harness.errors import SettingError
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.scenario import assembly
 from harness.verdict import Verdict
 from tests.support.checkers.recorded_runs import NODES, Script, result_text

@@ -10,7 +10,8 @@ from harness.analysis import corruption
 from harness.api import System
 from harness.api.interfaces import BY_THE_END
 from harness.api.run_state import Ending, Recovery, RunState, WorkloadResult
-from harness.history.history import History, Operation, Origin, Outcome
+from harness.history.history import History, Origin
+from harness.history.operation import Operation, Outcome
 from harness.masking import Mask
 
 ORIGIN = Origin(utc="2026-01-31T10:00:00.000Z", monotonic_ns=0)

@@ -20,7 +20,7 @@ from harness.api.checker import (
     violation,
 )
 from harness.api.contract import Guarantee
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.record.result import RootCause, RunResult, format_ids, ranges
 from harness.scenario import assembly
 from harness.verdict import Verdict

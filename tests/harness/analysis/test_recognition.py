@@ -16,7 +16,8 @@ from harness.api.interfaces import Inspection
 from harness.api.machine import UnexpectedExit
 from harness.api.progress import StatusSample
 from harness.api.run_state import Ending, Incidents, Reading, RunState, Startup
-from harness.history.history import History, Operation, Origin
+from harness.history.history import History, Origin
+from harness.history.operation import Operation
 from harness.masking import Mask
 from harness.record.result import RootCause
 from harness.scenario.builtin import known_issues

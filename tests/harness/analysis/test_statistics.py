@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from harness.analysis.statistics import Statistics, measure, with_disturbances
 from harness.api.injection import Evidence, Injection, idle
 from harness.api.run_state import Preparation, RunState, WorkloadResult
-from harness.history.history import History, Operation, Outcome
+from harness.history.history import History
+from harness.history.operation import Operation, Outcome
 from harness.history.reader import read_recorded
 from harness.record.result import Disturbance, Timing
 from harness.record.starvation import StarvationPeriod

@@ -3,7 +3,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.api.generator import BLOCKED, EMPTY, Context, Decision, lift, stateful
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from harness.randomness import Draws
 from tests.support.workers_in_virtual_time import drive
 

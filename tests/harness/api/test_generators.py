@@ -15,7 +15,7 @@ from harness.api.generator import (
     rate,
     time_limit,
 )
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from harness.randomness import Draws
 from tests.support.workers_in_virtual_time import Done, drive
 

@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from harness.errors import DirectoryError, UsageError
 from harness.files.safe_io import open_named_output
 from harness.history.export import export
-from harness.history.history import History, Operation, Outcome
+from harness.history.history import History
+from harness.history.operation import Operation, Outcome
 
 OURS = [
     Operation(id=0, process=0, f="put", args=("k", 1), call_ns=0, return_ns=1, outcome=Outcome.OK),

@@ -12,18 +12,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from harness.errors import DamagedError, DirectoryError, HarnessError
-from harness.history.history import (
-    FAIL,
-    INFO,
-    OK,
-    OUTCOMES,
-    History,
-    Invocation,
-    Operation,
-    Origin,
-    Outcome,
-    Reply,
-)
+from harness.history.history import History, Origin
+from harness.history.operation import FAIL, INFO, OK, OUTCOMES, Invocation, Operation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import LineFile, Recorder, Spool
 from tests.support.fakes.small_disk import SmallDisk, wait_for
@@ -297,8 +287,9 @@ def test_a_killed_harness_leaves_a_readable_history(path: Path) -> None:
     script = f"""
 import itertools
 from pathlib import Path
-from harness.history.history import Origin, Outcome
-from harness.history.history import Invocation, Reply
+from harness.history.history import Origin
+from harness.history.operation import Outcome
+from harness.history.operation import Invocation, Reply
 from harness.history.recorder import Recorder
 from harness.history.recorder import Spool
 with Spool() as spool:

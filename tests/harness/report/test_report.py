@@ -18,7 +18,8 @@ from harness.api.losses import Rpo
 from harness.api.run_state import Incidents, RunState
 from harness.batch.conclude.headline import describe_problems
 from harness.errors import DamagedError
-from harness.history.history import History, Operation, Outcome
+from harness.history.history import History
+from harness.history.operation import Operation, Outcome
 from harness.record import formats, summary
 from harness.record.batch_result import (
     BatchFinding,

@@ -18,7 +18,8 @@ from harness.api.events import Waiting
 from harness.api.injection import Injection
 from harness.api.progress import StatusSample
 from harness.errors import UsageError
-from harness.history.history import History, Operation, Outcome
+from harness.history.history import History
+from harness.history.operation import Operation, Outcome
 from harness.record.recording import Recording
 from harness.record.result import RootCause
 from harness.report import run_page, sequence

@@ -11,7 +11,7 @@ from harness.analysis.preconditions import check_preconditions
 from harness.api.machine import MACHINE, Machine, UnexpectedExit, describe_unexpected_exits
 from harness.api.run_state import Ending, Incidents, Recovery, RunState, WorkloadResult
 from harness.api.workload import RESERVED
-from harness.history.history import Reply
+from harness.history.operation import Reply
 from harness.history.recorder import Spool
 from harness.record import summary
 from harness.record.recording import Recording

@@ -21,7 +21,7 @@ from harness.api.system import NodeStatus, Role
 from harness.api.workload import RESERVED
 from harness.errors import DamagedError, DirectoryError, MissingError, NodeError, UsageError
 from harness.files import safe_io
-from harness.history.history import Outcome, Reply
+from harness.history.operation import Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import LineFile, Spool
 from harness.record import run_state

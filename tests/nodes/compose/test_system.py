@@ -24,7 +24,7 @@ from harness.batch.execute.simulation import unchecked_result
 from harness.batch.record.records import state_of
 from harness.features.fuzzing import scenarios
 from harness.features.fuzzing.scenarios import FuzzTarget
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 from harness.record.result import PreconditionResult
 from harness.record.summary import FirstAttempt, summarize
 from harness.run.steps.conditions import evaluate

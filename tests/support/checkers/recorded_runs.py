@@ -27,7 +27,8 @@ from harness.api.run_state import (
 from harness.api.steps import MOST_ADVANCED, Inject
 from harness.api.system import Role, SystemConfig
 from harness.api.workload import Workload
-from harness.history.history import History, Operation, Outcome
+from harness.history.history import History
+from harness.history.operation import Operation, Outcome
 from harness.scenario import assembly
 from harness.scenario.workloads.standard import add_to_set, append, mixed
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from harness.api import Mode, contract_for
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 from harness.scenario.workloads.standard import list_append
 from tests.support.checkers.recorded_runs import NODES, Script
 

@@ -21,7 +21,7 @@ from harness.api.progress import ProgressHooks
 from harness.api.system import NodeStatus, Role, System, SystemConfig
 from harness.api.workload import Element, Workload
 from harness.errors import NodeError, OperationFailed
-from harness.history.history import Invocation, Operation, Reply
+from harness.history.operation import Invocation, Operation, Reply
 from harness.history.recorder import Spool
 from harness.randomness import Draws
 from harness.record.recording import Recording

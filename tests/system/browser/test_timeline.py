@@ -12,7 +12,8 @@ from playwright.sync_api import expect
 
 from harness.api import Evidence
 from harness.api.injection import Injection
-from harness.history.history import History, Operation, Origin, Outcome
+from harness.history.history import History, Origin
+from harness.history.operation import Operation, Outcome
 from harness.record.result import RootCause, RunResult
 from harness.report import run_document, run_page
 from harness.report.timeline import operations

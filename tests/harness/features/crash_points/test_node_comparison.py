@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.features.crash_points import node_comparison
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 from harness.scenario.workloads.standard import append
 
 

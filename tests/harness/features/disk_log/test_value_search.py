@@ -8,7 +8,7 @@ from harness.api.capabilities import DiskChange, FileBlock
 from harness.api.copies import CopyLoss
 from harness.features.disk_log.search import find_copies
 from harness.features.disk_log.stored_values import StoredValues
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 
 VALUE = StoredValues().encode(Invocation(f="append", args=("list-0", 7))).args[1]
 TEXT = b"%d" % VALUE

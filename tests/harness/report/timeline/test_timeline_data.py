@@ -13,7 +13,8 @@ from harness.api.injection import Effect, Evidence, Injection
 from harness.api.machine import UnexpectedExit
 from harness.api.progress import StatusSample
 from harness.api.system import Role
-from harness.history.history import History, Operation, Origin, Outcome
+from harness.history.history import History, Origin
+from harness.history.operation import Operation, Outcome
 from harness.record.result import RootCause
 from harness.report import pages
 from harness.report.timeline import build, lanes, operations

@@ -8,7 +8,7 @@ import pytest
 
 from harness.api.workload import RESERVED
 from harness.errors import DoesNotExist, OperationFailed
-from harness.history.history import Operation, Outcome, Reply
+from harness.history.operation import Operation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.record import run_state
 from harness.record.result import RunResult

@@ -7,7 +7,7 @@ import pytest
 
 from harness.api import Effect, Mode, NodeStatus, Role
 from harness.api.injection import Injection
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.record.recording import Recording
 from harness.run import lifecycle
 from harness.run.recover import recovery

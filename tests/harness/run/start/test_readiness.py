@@ -10,7 +10,8 @@ from harness.api.machine import ClusterConfig, UnexpectedExit
 from harness.api.system import NodeStatus, Role, set_up
 from harness.api.workload import reserve
 from harness.errors import NodeError, OperationFailed, UsageError
-from harness.history.history import History, Invocation, Reply
+from harness.history.history import History
+from harness.history.operation import Invocation, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import Spool
 from harness.run.start import readiness

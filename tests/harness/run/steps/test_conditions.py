@@ -7,7 +7,7 @@ from harness.api.conditions import Condition, ConditionKind
 from harness.api.injection import Effect, Evidence, Injection, idle
 from harness.api.progress import StatusSample
 from harness.api.system import Role
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 from harness.record.result import PreconditionResult
 from harness.run.steps.conditions import evaluate
 from harness.run.steps.window import Observed

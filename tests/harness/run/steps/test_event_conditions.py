@@ -11,7 +11,7 @@ from harness.api.injection import Evidence, Injection
 from harness.api.machine import UnexpectedExit
 from harness.api.progress import StatusSample
 from harness.api.system import Role
-from harness.history.history import Operation, Outcome
+from harness.history.operation import Operation, Outcome
 from harness.record.result import PreconditionResult
 from harness.run.steps.conditions import evaluate
 from harness.run.steps.window import Observed

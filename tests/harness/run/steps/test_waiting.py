@@ -11,7 +11,7 @@ from harness.api.events import Applied, Elected
 from harness.api.fault_scenario import NEXT_WRITE, heal, restart
 from harness.api.injection import Injection
 from harness.api.steps import Inject, Parallel, Repeat, Sleep, Step, Unmet, Wait
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.record.recording import Recording
 from harness.record.result import FaultTally
 from harness.run import lifecycle

@@ -11,7 +11,7 @@ from harness.api import Traits
 from harness.api.generator import BLOCKED, Context, Decision, Source, rate
 from harness.api.progress import ProgressHooks
 from harness.errors import DirectoryError, OperationFailed, UsageError
-from harness.history.history import Invocation, Operation, Outcome, Reply
+from harness.history.operation import Invocation, Operation, Outcome, Reply
 from harness.history.reader import read_recorded
 from harness.history.recorder import Recorder, Spool
 from harness.run.workload.clients import ClientRunner

@@ -7,7 +7,7 @@ from harness.analysis import checking
 from harness.api.contract import Mode
 from harness.api.generator import Context
 from harness.errors import SettingError
-from harness.history.history import OUTCOMES, Operation, Outcome
+from harness.history.operation import OUTCOMES, Operation, Outcome
 from harness.record.recording import Recording
 from harness.report import summary_text
 from harness.run import lifecycle

@@ -22,7 +22,7 @@ from harness.api.steps import (
     least_s,
     walk,
 )
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.run import lifecycle

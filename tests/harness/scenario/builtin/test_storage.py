@@ -15,7 +15,7 @@ from harness.api.steps import (
     Inject,
     Wait,
 )
-from harness.history.history import Outcome
+from harness.history.operation import Outcome
 from harness.record.recording import Recording
 from harness.record.result import RunResult
 from harness.report import summary_text

@@ -5,7 +5,7 @@ import pytest
 from harness.api.generator import Context, Wait
 from harness.api.workload import RESERVED, reserve
 from harness.errors import SettingError, UsageError
-from harness.history.history import Invocation
+from harness.history.operation import Invocation
 from harness.scenario import scenario_file
 from harness.scenario.workloads.script import script
 from harness.scenario.workloads.standard import append, mixed

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from harness.api.generator import Context
 from harness.errors import SettingError
-from harness.history.history import Invocation, Operation, Outcome
+from harness.history.operation import Invocation, Operation, Outcome
 from harness.scenario.workloads.standard import BATCH, append, bank, list_append, mixed
 
 NODES = ("n1", "n2", "n3")

@@ -16,13 +16,13 @@ from pathlib import Path
 import click
 
 from tests.bench.benchmarks import BENCHMARKS, Benchmark
-from tests.bench.workspace import Cost, Unsupported, Workspace
+from tests.bench.workspace import Cost, Workspace, WrongExitCode
 from tests.support.compare.commits import check_out
 
 MOST_GROWTH = 15
 
 Costs = Sequence[Cost]
-"""The cost of a benchmark at each of its sizes. It is empty if a commit lacks the feature."""
+"""The cost of a benchmark at each of its sizes. It is empty if the benchmark failed on an older commit."""
 
 
 @click.command(help=__doc__)
@@ -62,7 +62,7 @@ def cells(benchmark: Benchmark, costs: Costs) -> Iterator[str]:
 
 def ratios(costs: Costs, other: Costs) -> str:
     """Compare two commits at the largest size."""
-    return "{:.2f}, {:.2f}".format(*costs[-1].over(other[-1])) if other else "not supported"
+    return "{:.2f}, {:.2f}".format(*costs[-1].over(other[-1])) if other else "failed there"
 
 
 def _measure(benchmark: Benchmark, space: Workspace, *, is_current: bool) -> Costs:
@@ -70,7 +70,7 @@ def _measure(benchmark: Benchmark, space: Workspace, *, is_current: bool) -> Cos
         return [
             benchmark.measure(space, size) for size in dict.fromkeys((benchmark.size, 10 * benchmark.size))
         ]
-    except Unsupported:
+    except WrongExitCode:
         if is_current:
             raise
         return ()

@@ -41,9 +41,13 @@ def _simulate(space: Workspace, *, code: int = 0, **fields: Any) -> Cost:
     return space.acked("run", space.save(scenario | fields), code=code)
 
 
-def _run_operations(space: Workspace, operations: int) -> Cost:
-    faults = [{"kill": {}, "at_s": 1, "for_s": 1}]
-    return _simulate(space, time_limit_s=operations / _RATE, workload={"rate": _RATE}, faults=faults)
+def _run_writes(space: Workspace, writes: int) -> Cost:
+    steps = [
+        {"wait": {"acknowledged": writes}, "within_s": 60},
+        {"kill": {}, "target": "primary"},
+        {"wait": "new-primary"},
+    ]
+    return _simulate(space, workload={"rate": _RATE}, steps=steps)
 
 
 def _run_losses(space: Workspace, operations: int) -> Cost:
@@ -164,14 +168,14 @@ BENCHMARKS = (
     Benchmark("doctor", _command("doctor")),
     Benchmark("init", _command("init")),
     Benchmark("system check", _check_system),
-    Benchmark("run", _run_operations, 5000, "simulated operations"),
+    Benchmark("run", _run_writes, 4000, "writes"),
     Benchmark("run, losses", _run_losses, 2000, "operations"),
     Benchmark("run, faults", _run_faults, 50, "faults"),
     Benchmark("run, restore", _run_restore, 1000, "writes"),
     Benchmark("run, local", _run_locally, 2, "runs"),
     Benchmark("run --shrink", _shrink),
     Benchmark("verify", _command("verify", "--backend", "sim", "--quick", "--seed", "1")),
-    Benchmark("verify, combinations", _combinations, 20, "simulated seconds"),
+    Benchmark("verify, combinations", _combinations, 20, "seconds"),
     Benchmark("fuzz", _fuzz, 10, "seeds"),
     Benchmark("nightly", _nightly, 5, "runs"),
     Benchmark("check", _check, 100_000, "operations"),

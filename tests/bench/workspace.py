@@ -13,8 +13,6 @@ import click
 
 from tests.support.compare.commits import Commit
 
-_USAGE_ERROR = 64
-
 # A process inherits the peak memory of its parent, so a small one must start the command.
 _MEASURE = """
 import os, sys, time
@@ -35,8 +33,8 @@ class Cost(NamedTuple):
         return self.seconds / other.seconds, self.megabytes / other.megabytes
 
 
-class Unsupported(click.ClickException):
-    """A commit has refused a command or its input."""
+class WrongExitCode(click.ClickException):
+    """A command has not had the expected result, for example because an older commit lacks it."""
 
     exit_code = 3
 
@@ -75,7 +73,8 @@ class Workspace:
         )
         output, seconds, kilobytes, status = f"-{done.stdout}".rsplit(maxsplit=3)
         if int(status) != code:
-            kind = Unsupported if int(status) == _USAGE_ERROR else click.ClickException
             details = f"{output[-2000:]}\n{done.stderr[-2000:]}"
-            raise kind(f"{self._commit.name}: python {' '.join(words)} exited with {status}:\n{details}")
+            raise WrongExitCode(
+                f"{self._commit.name}: python {' '.join(words)} exited with {status}:\n{details}"
+            )
         return Cost(float(seconds), int(kilobytes) * 1024 / 1e6)

@@ -5,6 +5,7 @@ import json
 import random
 import shutil
 from collections.abc import Iterator
+from itertools import batched, product
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ _Event = dict[str, Any]
 _LISTS = 4
 _LIST_LENGTH = 100
 _CLIENTS = 8
+_KEYS_A_READ = 200
 _FIRST_VALUE = 10**6
 _STALE_SHARE = 0.3
 """This share of the reads of a replica lacks the latest write."""
@@ -40,7 +42,7 @@ def long_run(space: Workspace, operations: int) -> Path:
             call |= {"id": first_id + number, "call": start_ns + (2 * number + 1) * step_ns}
             answer |= {"id": call["id"], "return": call["call"] + step_ns, "outcome": "ok"}
             print(json.dumps(call), json.dumps(answer), sep="\n", file=file)
-        for event in _with_final_reads(events[first:], lists):
+        for event in (*events[first:], *_final_reads(events, lists)):
             print(json.dumps(event | {"id": event["id"] + operations}), file=file)
     return run
 
@@ -95,13 +97,11 @@ def _operations(
             yield call | {"f": kind, "args": [[key]], "node": "n2"}, {"value": [shown]}
 
 
-def _with_final_reads(events: list[_Event], lists: dict[str, list[int]]) -> list[_Event]:
-    """Add the lists to the harness's last read of each node."""
-    peeks = (event for event in events if event.get("f") == "peek" and event["process"] < 0)
-    last_ids = {peek["node"]: peek["id"] for peek in peeks}.values()
-    for event in events:
-        if event["id"] in last_ids and "call" in event:
-            event["args"][0] += lists
-        elif event["id"] in last_ids:
-            event["value"] += lists.values()
-    return events
+def _final_reads(events: list[_Event], lists: dict[str, list[int]]) -> Iterator[_Event]:
+    """Yield the reads of the lists on each node, which follow the recorded events."""
+    next_id = max(event["id"] for event in events) + 1
+    now_ns = events[-1]["return"]
+    for node, keys in product(("n1", "n2", "n3"), batched(lists, _KEYS_A_READ, strict=False)):
+        yield {"id": next_id, "process": -1, "f": "peek", "args": [keys], "node": node, "call": now_ns}
+        yield {"id": next_id, "return": now_ns, "outcome": "ok", "value": [lists[key] for key in keys]}
+        next_id += 1

@@ -1,11 +1,12 @@
 """Enlarges the records of short runs, because real ones of the benchmarks' sizes would take hours to produce."""
 
 import functools
+import heapq
+import itertools
 import json
 import random
 import shutil
-from collections.abc import Iterator
-from itertools import batched, product
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ _Event = dict[str, Any]
 
 _LISTS = 4
 _LIST_LENGTH = 100
+_BEFORE_FAULTS_NS = 250_000_000
 _CLIENTS = 8
 _KEYS_A_READ = 200
 _FIRST_VALUE = 10**6
@@ -29,21 +31,14 @@ def long_run(space: Workspace, operations: int) -> Path:
     shutil.copytree(_toy_run(space), run)
     header, *lines = (run / "history.jsonl").read_text().splitlines()
     events = [json.loads(line) for line in lines]
-    first = next(index for index, event in enumerate(events) if event.get("process", -1) >= 0)
-    # The new operations fill the pause before the clients' first call, in which no call is pending.
-    start_ns = events[first - 1]["return"]
-    step_ns = (events[first]["call"] - start_ns) // (2 * operations + 2)
-    first_id = events[first]["id"]
+    start_ns = next(event["call"] for event in events if event.get("process", -1) >= 0)
     lists: dict[str, list[int]] = {}
-    added = _operations(random.Random(space.seed), operations, lists)
+    added = _timed(_operations(random.Random(space.seed), operations, lists), start_ns, operations)
+    merged = heapq.merge(events, added, key=lambda event: event.get("call") or event["return"])
     with (run / "history.jsonl").open("w") as file:
-        print(header, *lines[:first], sep="\n", file=file)
-        for number, (call, answer) in enumerate(added):
-            call |= {"id": first_id + number, "call": start_ns + (2 * number + 1) * step_ns}
-            answer |= {"id": call["id"], "return": call["call"] + step_ns, "outcome": "ok"}
-            print(json.dumps(call), json.dumps(answer), sep="\n", file=file)
-        for event in (*events[first:], *_final_reads(events, lists)):
-            print(json.dumps(event | {"id": event["id"] + operations}), file=file)
+        print(header, file=file)
+        for event in _numbered(itertools.chain(merged, _final_reads(lists, events[-1]["return"]))):
+            print(json.dumps(event), file=file)
     return run
 
 
@@ -91,17 +86,33 @@ def _operations(
             writes += 1
             yield call | {"f": kind, "args": [key, values[-1]]}, {"node": "n1"}
         elif kind == "get":
-            yield call | {"f": kind, "args": [key]}, {"node": "n1", "value": values}
+            yield call | {"f": kind, "args": [key]}, {"node": "n1", "value": list(values)}
         else:
-            shown = values[:-1] if draws.random() < _STALE_SHARE else values
+            shown = values[:-1] if draws.random() < _STALE_SHARE else list(values)
             yield call | {"f": kind, "args": [[key]], "node": "n2"}, {"value": [shown]}
 
 
-def _final_reads(events: list[_Event], lists: dict[str, list[int]]) -> Iterator[_Event]:
-    """Yield the reads of the lists on each node, which follow the recorded events."""
-    next_id = max(event["id"] for event in events) + 1
-    now_ns = events[-1]["return"]
-    for node, keys in product(("n1", "n2", "n3"), batched(lists, _KEYS_A_READ, strict=False)):
-        yield {"id": next_id, "process": -1, "f": "peek", "args": [keys], "node": node, "call": now_ns}
-        yield {"id": next_id, "return": now_ns, "outcome": "ok", "value": [lists[key] for key in keys]}
-        next_id += 1
+def _timed(operations: Iterable[tuple[_Event, _Event]], start_ns: int, count: int) -> Iterator[_Event]:
+    step_ns = _BEFORE_FAULTS_NS // (2 * count)
+    for number, (call, answer) in enumerate(operations):
+        call_ns = start_ns + 2 * number * step_ns
+        yield call | {"id": "added", "call": call_ns}
+        yield answer | {"id": "added", "return": call_ns + step_ns, "outcome": "ok"}
+
+
+def _final_reads(lists: dict[str, list[int]], at_ns: int) -> Iterator[_Event]:
+    for node, keys in itertools.product(
+        ("n1", "n2", "n3"), itertools.batched(lists, _KEYS_A_READ, strict=False)
+    ):
+        yield {"id": "added", "process": -1, "f": "peek", "args": [keys], "node": node, "call": at_ns}
+        yield {"id": "added", "return": at_ns, "outcome": "ok", "value": [lists[key] for key in keys]}
+
+
+def _numbered(events: Iterable[_Event]) -> Iterator[_Event]:
+    """Replace the ids, which need be unique only among the pending calls, with the numbers of the calls."""
+    numbers = itertools.count()
+    pending = {}
+    for event in events:
+        if "call" in event:
+            pending[event["id"]] = next(numbers)
+        yield event | {"id": pending[event["id"]]}

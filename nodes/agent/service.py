@@ -72,7 +72,7 @@ class MachineService:
         began_ns = time.time_ns()
         device = await self.files.flush(remote, file_system=file_system)
         if file_system and isinstance(self.disk, Ext4Disk):
-            with suppress(OSError):  # the power was cut in the meantime
+            with suppress(OSError, NodeError):  # the power was cut in the meantime
                 if device == self.mount_point().stat().st_dev:
                     self.disk.flushed_ns = max(self.disk.flushed_ns, began_ns)
 

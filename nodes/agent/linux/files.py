@@ -117,8 +117,9 @@ def _copy_durably(source: str, target: Path) -> None:
 
 def _flush(root: Path, remote: str, how: Callable[[Path], None]) -> int:
     with _resolve(root, remote) as path:
+        device = path.stat().st_dev
         how(path)
-        return path.stat().st_dev
+        return device
 
 
 def _walk(root: Path, remote: str) -> list[dict[str, Any]]:

@@ -21,9 +21,9 @@ from itertools import groupby
 from operator import and_
 from typing import Any, Final, TypeGuard, assert_never
 
-import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
+lazy import numpy as np
 
 from harness.analysis import run_analysis
 from harness.api.events import NodeEvent, Stored
@@ -31,13 +31,13 @@ from harness.api.injection import Injection
 from harness.api.progress import StatusSample
 from harness.api.system import Role
 from harness.api.workload import Workload, is_final_read
-from harness.history.columns import Ints
 from harness.history.operation import Operation, Outcome
 from harness.record.recording import Recording
 from harness.record.result import RootCause, ranges
 from harness.report import summary_text
 from harness.text import brief, plural
 from harness.verdict import Verdict
+lazy from harness.history.columns import Ints
 
 CLIENTS: Final = "clients"
 MOST_VALUES: Final = 12

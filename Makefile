@@ -110,10 +110,6 @@ test-long: install-test-system install-examples ## Run the long tests, and more 
 	$(RUN) harness system install postgresql 15.8
 	$(RUN) harness system install redis 6.2.6
 	$(RUN) harness system install redis 7.2.4
-	$(RUN) harness system install postgresql 15.4
-	$(RUN) harness system install postgresql 15.8
-	$(RUN) harness system install redis 6.2.6
-	$(RUN) harness system install redis 7.2.4
 	ACKED_LONG=1 $(RUN) $(PYTEST) $(PYTEST_ARGS)
 
 # conda-forge's build lacks some of the system calls that other builds of Python have.

@@ -17,6 +17,7 @@ at the end of the module. It contains the others:
 """
 
 import enum
+import functools
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Literal, Self
 
@@ -58,6 +59,7 @@ class TestCaseState(enum.StrEnum):
     INAPPLICABLE = "not applicable"
 
     @classmethod
+    @functools.cache
     def of(cls, verdict: Verdict) -> TestCaseState:
         """Return the state that corresponds to a verdict."""
         # Three states have the verdict `passed`, so PASSING is tried first.
@@ -91,7 +93,10 @@ class TestCaseState(enum.StrEnum):
 
     def rank(self) -> int:
         """Return 0 for the most severe state, and higher numbers for less severe states."""
-        return list(TestCaseState).index(self)
+        return _RANKS[self]
+
+
+_RANKS = {state: rank for rank, state in enumerate(TestCaseState)}
 
 
 class Omission(enum.StrEnum):

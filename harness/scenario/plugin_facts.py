@@ -1,5 +1,6 @@
 """Answers questions about a backend or a system from its name, without building it."""
 
+import functools
 from pathlib import Path
 
 from harness import plugins
@@ -12,6 +13,7 @@ from harness.api.system import System
 from harness.scenario import yaml_document
 
 
+@functools.cache
 def is_simulator(backend: str) -> bool:
     """Return whether a backend is simulated."""
     return plugins.load_installed(Backend, backend).simulated

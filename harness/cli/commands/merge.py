@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
+from harness import host
 from harness.batch.conclude.conclusion import conclude
 from harness.batch.conclude.history import NightlyHistory
 from harness.batch.conclude.verdict import exit_code_of
@@ -40,6 +41,7 @@ from harness.verdict import FailOn
 @options.fail_on
 @options.as_json
 @options.verbose
+@host.rare_garbage_collection()
 def command(
     *, paths: Sequence[Path], results: Path | None, fail_on: FailOn, as_json: bool, verbose: bool
 ) -> int:

@@ -62,7 +62,8 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[Step]:
 
     A delay on all links makes that interval long enough to hit. The old primary was down during the election, so
     it asks for a vote in the same epoch. It crashed while the clients were paused, so its log is recent enough.
-    It restarts a little before the voters, so that its election timeout expires before theirs.
+    It restarts a little before the voters, so that its election timeout expires before theirs. The
+    second winner then crashes as the first one returns, so that the next election needs the first one.
     """
     # A real server may give up an election in which several round trips exceed its shortest timeout.
     shortest_s = (timing.real_database and timing.shortest_timeout_s) or _timeout_s(timing)
@@ -73,6 +74,7 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[Step]:
         sleep(MOMENT_S),
         Inject("kill", "primary", name="old", quiet=True),
         timing.require(Condition(ConditionKind.VOTED)),
+        sleep(delay_ms / 2000),  # a voter may show the new epoch before it has flushed and sent its vote
         Inject("kill", "all - $old - candidate", name="voters"),
         sleep(2 * delay_ms / 1000),  # by then, the votes have reached the candidate
         heal("delay"),
@@ -85,18 +87,25 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[Step]:
         heal("voters"),
         Check(Condition(ConditionKind.JUST_VOTED, ("voters",), since="old"), any_round=True),
         timing.require(writes_acknowledged(after="voters")),
+        Inject("kill", "primary", name="last"),
         heal("winner"),
-        *rejoin(timing, "winner"),
-        # In some servers, the old primary usually wins. Each attempt would then repeat the same roles.
-        *_replace_primary(timing, "last"),
+        timing.require(writes_acknowledged(since="last")),
+        heal("last"),
+        *rejoin(timing, "winner", "last"),
     )
     yield Repeat(attempt, _attempts(timing, 6))
 
 
 def _majority_restarts(timing: ScenarioTiming) -> Iterator[Step]:
     """Raise the epoch by two elections before all nodes restart. Only kills are used, so no flush is tested."""
+    failover = (
+        Inject("kill", "primary", name="old"),
+        timing.require(writes_acknowledged(since="old")),
+        heal("old"),
+        *rejoin(timing, "old"),
+    )
     yield timing.require(NEXT_WRITE)
-    yield Repeat(_replace_primary(timing, "old"), 2)
+    yield Repeat(failover, 2)
     yield from _change_majorities(timing, Inject("kill"), 4)
     if BackgroundWork.SNAPSHOT_TRANSFER in timing.certain_work:
         yield timing.require(Condition(ConditionKind.SNAPSHOT_RECEIVED, since="absent-1"))
@@ -118,16 +127,6 @@ def _longer_log_returns(timing: ScenarioTiming) -> Iterator[Step]:
     yield timing.require(NEXT_WRITE)
     yield Repeat(attempt, _attempts(timing, 3))
     yield from _change_majorities(timing, Inject("power-cut", otherwise="kill"), 3)
-
-
-def _replace_primary(timing: ScenarioTiming, name: str) -> tuple[Step, ...]:
-    """Return steps that kill the primary under `name`, and let it rejoin once a successor acknowledges writes."""
-    return (
-        Inject("kill", "primary", name=name),
-        timing.require(writes_acknowledged(since=name)),
-        heal(name),
-        *rejoin(timing, name),
-    )
 
 
 def _change_majorities(timing: ScenarioTiming, crash: Inject, times: int) -> Iterator[Step]:

@@ -81,9 +81,7 @@ def test_each_known_bad_configuration_of_the_store_is_caught_in_simulation(
         result = lifecycle.perform(Recording(tmp_path / run.name, run.scenario))
         if not (result.verdict is FAILED and (result.lost or not configuration.loses)):
             missed.append(result.headline)
-    # This scenario cannot choose the winners of its elections, so it misses its bug with about one seed in five.
-    allowed_misses = len(runs) // 3 if configuration.fault_scenario == "voter-crashes" else 0
-    assert runs and len(missed) <= allowed_misses, missed
+    assert runs and not missed, missed
 
 
 def conclude(fault_scenario: str, *ends: tuple[Verdict, int | None], repeat: int = 2) -> KnownBadResult:

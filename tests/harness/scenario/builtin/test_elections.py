@@ -48,17 +48,13 @@ def simulate(directory: Path, name: str, nodes: int, seed: int = 1) -> tuple[dic
 
 @pytest.mark.parametrize("nodes", size([3], [3, 5]))
 def test_the_voters_crash_while_their_votes_are_on_the_way_to_the_winner(tmp_path: Path, nodes: int) -> None:
-    # In about one attempt in four, the candidate does not win, so one seed is not enough.
-    for seed in (1, 2, 3):
-        named, events = simulate(tmp_path / str(seed), "voter-crashes", nodes, seed)
-        old = named["old-1"]
-        voters = named["voters-1"]
-        winner = named["winner-1"]
-        assert len({*old.targets, *voters.targets, *winner.targets}) == nodes
-        assert old.until_ns < voters.healing_ns < winner.healing_ns
-        election = [event for event in events if isinstance(event, Elected)][1]
-        if winner.targets == (election.node,):
-            break
+    named, events = simulate(tmp_path, "voter-crashes", nodes)
+    old = named["old-1"]
+    voters = named["voters-1"]
+    winner = named["winner-1"]
+    assert len({*old.targets, *voters.targets, *winner.targets}) == nodes
+    assert old.until_ns < voters.healing_ns < named["last-1"].injected_ns <= winner.healing_ns
+    election = [event for event in events if isinstance(event, Elected)][1]
     assert winner.targets == (election.node,)
     assert voters.injected_ns < election.at_ns < winner.injected_ns
 

@@ -208,8 +208,10 @@ async def strand_a_replica(kind, cluster, remove_logs, **parameters):
             await call(system, "append", "key", element)
             await remove_logs(system)
         await system.start(cluster.machines["n2"])
+        # The stranded server answers reads until it is killed for the rebuild.
+        rebuild = ("n2", BackgroundWork.SNAPSHOT_TRANSFER, 1)
+        await until(lambda: rebuild in work, "the rebuild of n2", deadline_s=120)
         await joined(system, "n2", Role.REPLICA, [0, 1, 2, 3])
-        assert ("n2", BackgroundWork.SNAPSHOT_TRANSFER, 1) in work
 
 
 async def postgresql_strands_a_replica(cluster, unexpected_exits):

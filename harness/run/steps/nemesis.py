@@ -32,7 +32,7 @@ from harness.api.fault import Fault, World, effects_of
 from harness.api.injection import DAMAGE, Effect, Evidence, Injection, Omission, idle
 from harness.api.replica_group import ReplicaGroup
 from harness.api.steps import ANONYMOUS, SUCCESSOR, Inject, parts_of
-from harness.errors import AckedError, NodeError
+from harness.errors import AckedError, NodeError, PluginError
 from harness.history.history import Clock
 from harness.masking import Mask
 from harness.randomness import Draws, derive
@@ -410,16 +410,22 @@ def _without_spared(injection: Injection) -> Injection:
     return replace(injection, targets=tuple(node for node in affected if node not in spared), spared=spared)
 
 
-async def _within[T](seconds: float, action: Callable[[], Awaitable[T]], what: str) -> T:
+async def _within(
+    seconds: float, action: Callable[[], Awaitable[tuple[Evidence, ...] | None]], what: str
+) -> tuple[Evidence, ...]:
+    """Call a method of a fault with a time limit, and return its evidence."""
     limit = asyncio.timeout(seconds)
     try:
         with refuse_stray_cancellation(what):
             async with limit:
-                return await action()
+                evidence_items = await action()
     except TimeoutError as error:
         if limit.expired():
             raise TimeoutError(f"{what} took more than {seconds:g} s") from error
         raise
+    if evidence_items is None:
+        raise PluginError(f"{what} returned None instead of a tuple of Evidence")
+    return evidence_items
 
 
 def _describe_error(error: Exception) -> str:

@@ -115,6 +115,16 @@ def test_a_node_that_evidence_shows_as_affected_becomes_a_target(tmp_path: Path)
     assert injection.targets == ("n1", "n3")
 
 
+def test_a_fault_that_returns_no_evidence_is_healed_and_its_mistake_is_named(tmp_path: Path) -> None:
+    class Silent(KillFault):
+        async def inject(self, world: World, targets: tuple[str, ...]) -> None:
+            await super().inject(world, targets)
+
+    (injection,) = run_schedule([(step(for_s=0.01), Silent())], tmp_path, to_the_end)
+    assert injection.error == "inject: the injection returned None instead of a tuple of Evidence"
+    assert injection.heal_proven
+
+
 def test_an_injection_records_its_evidence_and_times_from_injection_to_heal(tmp_path: Path) -> None:
     fault = KillFault()
     timed = TimedFault(fault="flaky", at_s=0.01, for_s=0.02, name="first", options={"delay_ms": 1})

@@ -18,7 +18,7 @@ _BLOCKS_PER_MB = (1 << 20) // BLOCK
 class LoggedFuseDisk(FuseDisk):
     """A `FuseDisk` whose server writes a `block_log`. The log is deleted together with the disk."""
 
-    _server_module = "nodes.disk_log.logged_image"
+    _server_module = "nodes.disk_log.logged_server"
 
     @property
     def log_path(self) -> Path:

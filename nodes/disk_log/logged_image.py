@@ -1,8 +1,4 @@
-"""A program that serves a disk image as `fuse_server` does, and also logs each block that becomes durable.
-
-The `BlockLog` is next to the served file, and has the suffix `.blocks`. It begins with all blocks of the formatted
-image.
-"""
+"""A disk image that logs each block that becomes durable, beginning with all blocks of the formatted image."""
 
 import errno
 import os
@@ -11,7 +7,6 @@ from pathlib import Path
 
 from nodes.agent.linux.extents import BLOCK
 from nodes.backends.local.fuse_image import FaultyImage
-from nodes.backends.local.fuse_server import serve
 from nodes.disk_log.block_log import BlockLog
 
 
@@ -52,8 +47,3 @@ def _allocated_offsets(image: int) -> Iterator[int]:
             raise
         end = os.lseek(image, start, os.SEEK_HOLE)
         yield from range(start - start % BLOCK, end, BLOCK)
-
-
-def main(file: str, client: str) -> None:
-    """Call `serve` with a new image that has a log."""
-    serve(LoggedImage(Path(file).with_suffix(".blocks")), file, client)

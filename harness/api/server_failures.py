@@ -131,7 +131,7 @@ class Absence(Struct, frozen=True, kw_only=True):
     other_cause: str = ""
     """Any other observation that may explain it, as the end of the sentence "The cause may be ..."."""
     waits_for_peer: bool = False
-    """True if the server is stuck, and `other_cause` says only that it may wait for one that keeps exiting."""
+    """True if `other_cause` says only that the server may wait for one that keeps exiting."""
 
 
 def is_same_crash(earlier: UnexpectedExit, later: UnexpectedExit) -> bool:

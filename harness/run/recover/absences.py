@@ -30,7 +30,7 @@ from collections.abc import Collection, Mapping
 
 from harness.api import Effect, NodeError, NodeStatus, Role, runbook, server_failures
 from harness.api.capabilities import Activity, ShowsActivity
-from harness.api.contract import Failover
+from harness.api.contract import Contract, Failover, Mode
 from harness.api.interfaces import ColdStandby
 from harness.api.server_failures import EXITS, FAILED_START, START_FACTOR, Absence, AbsenceKind
 from harness.api.system import database_pids
@@ -74,6 +74,15 @@ async def _restart(run: RunContext, node: str) -> None:
         await database_pids(run.system, run.cluster.machines[node], kill=True)
     with contextlib.suppress(NodeError):  # an adapter may report that the server has exited again
         await run.world.release(node)
+
+
+def _are_independent_majority(nodes: Collection[str], contract: Contract) -> bool:
+    """Return whether these nodes could elect a primary without the others, which cannot do so without them.
+
+    If such a majority keeps exiting, the activity of another server is no slow start: it calls elections in vain.
+    """
+    holds_elections = contract.mode is Mode.QUORUM and contract.failover.kind is Failover.AUTOMATIC
+    return holds_elections and not contract.copies.quorum_shrinks and contract.elects(nodes)
 
 
 class RecoveryWatch:
@@ -229,11 +238,13 @@ class RecoveryWatch:
         why_unstarted = self._run.mask.text(why_not_started(self._run.system, node))
         other_cause = self._explain_by_peers(node, statuses)
         waits_for_peer = False
+        looping = looping_nodes(self._run)
+        is_active = self._seconds_since(self._last_progress_ns(node)) < self._stuck_after_s
         if node not in self._activity:
             other_cause = "a slow start, which this backend cannot measure"
-        elif self._seconds_since(self._last_progress_ns(node)) < self._stuck_after_s:
+        elif is_active and not _are_independent_majority(looping, self._run.contract):
             other_cause = self._explain_activity(node)
-        elif looping := looping_nodes(self._run):
+        elif looping:
             other_cause = f"that {node} waits for {', '.join(looping)}"
             waits_for_peer = True
         waited_s = self._seconds_since(self._answered_ns[node])

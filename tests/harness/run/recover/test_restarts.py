@@ -198,6 +198,47 @@ def test_a_silent_server_fails_the_run_only_if_it_is_idle(tmp_path, monkeypatch,
     assert [cause.key for cause in execute(tmp_path, Hanging(activity), recovery_s=4.0).causes] == [key]
 
 
+class Campaigning(Exiting):
+    """After its restart, n3 does not answer, and keeps writing to its log."""
+
+    async def setup(self, cluster):
+        terms = itertools.count()
+
+        async def sample():
+            return Activity([f"starting an election in term {next(terms)}"], "", "")
+
+        cluster.machines["n3"].activity = sample
+
+    async def status(self, node):
+        if node == "n3" and self.starts.count(node) > 1:
+            raise NodeError("no answer")
+        return await super().status(node)
+
+    async def peek(self, client, node, keys):
+        await self.status(node)
+        return await super().peek(client, node, keys)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("system", "verdict"),
+    [
+        pytest.param(Campaigning(["n1", "n2"]), Verdict.FAILED, id="majority"),
+        pytest.param(Campaigning(["n1"]), Verdict.INCONCLUSIVE, id="minority"),
+        pytest.param(
+            Campaigning(["n1", "n2"], failover=Failover.MANUAL), Verdict.INCONCLUSIVE, id="no election"
+        ),
+    ],
+)
+def test_an_active_server_does_not_explain_the_exits_of_a_majority(tmp_path, monkeypatch, system, verdict):
+    monkeypatch.setattr(final_reads, "PATIENCE_S", 0)
+    monkeypatch.setattr(absences, "starvation", SimpleNamespace(total_s=lambda *_: 0))
+    result = execute(tmp_path, system)
+    assert result.verdict is verdict
+    causes = [absence.other_cause for absence in result.state.recovery.absences]
+    assert any("slow start" in cause for cause in causes) == (verdict is Verdict.INCONCLUSIVE)
+
+
 class DeadReplica(FakeSystem):
     """After its restart, n3 answers but receives no writes."""
 

@@ -1,7 +1,7 @@
-"""The files that users have from the releases 0.7 and 0.8 keep working.
+"""The files that users have from the releases since 0.7 keep working.
 
-`release_0_7/` and `release_0_8/` each have a plan with its scenarios and accepted findings, and two scenarios that
-`acked verify --print` wrote, with a relative path for the configuration. Their `results.tar.xz` has the following
+Each directory `release_*/` has a plan with its scenarios and accepted findings, and two scenarios that
+`acked verify --print` wrote, with a relative path for the configuration. Its `results.tar.xz` has the following
 results of that release, without pages:
 
 nightly/               three nightly runs of plan.yaml, of which 2 and 3 were merged from two shards each
@@ -9,13 +9,14 @@ shards-3/              the bundles of the nightly run 3
 recorded/              a run of accepted.yaml
 recorded-with-config/  a run of printed-with-config.yaml, of which the archive of 0.7 has only the scenario
 
-The archive of 0.8 also has these results. The largest runs of `verify/` and `fuzz/` were deleted.
+The archives since 0.8 also have these results. The largest runs of `verify/` and `fuzz/` were deleted.
 
 verify/, fuzz/         batches of simulated runs
 verify-shards/         the bundles of `acked verify` with accepted.yaml and healthy.yaml
 verify-local/          a batch with one run of real processes and the disk log
 nightly-local/         a nightly run of local.yaml, which has an open finding on real processes
-nightly-postgresql/    a nightly run of databases.yaml, in which 0.8 permitted the losses of postgresql.conf
+nightly-postgresql/    a nightly run of databases.yaml, in which only 0.8 permitted the losses of postgresql.conf
+recorded-restore/      since 0.9, a run of restore.yaml
 """
 
 import json
@@ -41,10 +42,10 @@ KEY = "durability/forbidden-loss/primary-disk-lost"
 OPEN_SEED = 1062083914
 """The new seed with which `failing.yaml` failed in the nightly run 1. The plan has no fixed seed for that file."""
 
-only_0_8 = pytest.mark.parametrize("_release", ["release_0_8"], indirect=True)
+since_0_8 = pytest.mark.parametrize("_release", ["release_0_8", "release_0_9"], indirect=True)
 
 
-@pytest.fixture(autouse=True, params=["release_0_7", "release_0_8"])
+@pytest.fixture(autouse=True, params=["release_0_7", "release_0_8", "release_0_9"])
 def _release(request, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     unpack(request.param)
@@ -125,19 +126,26 @@ def test_scenarios_with_a_configuration_are_read():
     assert scenario_file.describe_changes(moved, recorded.system, Path()) == ""
 
 
-@only_0_8
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("name", "code", "runs"),
+    ("_release", "name", "code", "runs"),
     [
-        ("verify", 0, 4),
-        ("verify-local", 0, 1),
-        ("fuzz", 1, 5),
-        ("nightly/1", 1, 3),
-        ("nightly/3", 1, 4),
-        ("nightly-local/1", 1, 1),
-        ("nightly-postgresql/1", 0, 1),
+        ("release_0_8", "verify", 0, 4),
+        ("release_0_8", "verify-local", 0, 1),
+        ("release_0_8", "fuzz", 1, 5),
+        ("release_0_8", "nightly/1", 1, 3),
+        ("release_0_8", "nightly/3", 1, 4),
+        ("release_0_8", "nightly-local/1", 1, 1),
+        ("release_0_8", "nightly-postgresql/1", 0, 1),
+        ("release_0_9", "verify", 0, 4),
+        ("release_0_9", "verify-local", 0, 1),
+        ("release_0_9", "fuzz", 1, 24),
+        ("release_0_9", "nightly/1", 1, 3),
+        ("release_0_9", "nightly/3", 1, 4),
+        ("release_0_9", "nightly-local/1", 1, 1),
+        ("release_0_9", "nightly-postgresql/1", 1, 1),
     ],
+    indirect=["_release"],
 )
 def test_a_batch_opens_whole_with_its_verdict(name, code, runs):
     batch = batch_directory.read(Path(name))
@@ -147,18 +155,24 @@ def test_a_batch_opens_whole_with_its_verdict(name, code, runs):
     assert Path(name, "report.html").is_file()
 
 
-@only_0_8
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("pattern", "verdict", "lost"),
+    ("_release", "pattern", "verdict", "lost"),
     [
-        ("recorded-with-config", "passed", 0),
-        ("verify/test_cases/async-primary-destroyed", "passed", 24),
-        ("verify/test_cases/quorum-primary-destroyed", "passed", 0),
-        ("verify-local/test_cases/sync-all-lose-power", "passed", 0),
-        ("nightly-local/1/test_cases/*/", "failed", 1),
-        ("nightly-postgresql/1/test_cases/*/", "passed", 28),
+        ("release_0_8", "recorded-with-config", "passed", 0),
+        ("release_0_8", "verify/test_cases/async-primary-destroyed", "passed", 24),
+        ("release_0_8", "verify/test_cases/quorum-primary-destroyed", "passed", 0),
+        ("release_0_8", "verify-local/test_cases/sync-all-lose-power", "passed", 0),
+        ("release_0_8", "nightly-local/1/test_cases/*/", "failed", 1),
+        ("release_0_8", "nightly-postgresql/1/test_cases/*/", "passed", 28),
+        ("release_0_9", "recorded-with-config", "passed", 0),
+        ("release_0_9", "verify/test_cases/async-primary-destroyed", "passed", 24),
+        ("release_0_9", "verify/test_cases/quorum-primary-destroyed", "passed", 0),
+        ("release_0_9", "verify-local/test_cases/sync-all-lose-power", "passed", 0),
+        ("release_0_9", "nightly-local/1/test_cases/*/", "failed", 1),
+        ("release_0_9", "nightly-postgresql/1/test_cases/*/", "failed", 28),
     ],
+    indirect=["_release"],
 )
 def test_a_run_opens_whole_and_is_checked_again_with_its_verdict(pattern, verdict, lost):
     (directory,) = Path().glob(pattern)
@@ -170,14 +184,22 @@ def test_a_run_opens_whole_and_is_checked_again_with_its_verdict(pattern, verdic
     assert (directory / "report.html").is_file()
 
 
-@only_0_8
+@pytest.mark.parametrize("_release", ["release_0_9"], indirect=True)
+def test_a_restore_keeps_its_rpo_when_it_is_checked_again():
+    recorded = json.loads(Path("recorded-restore/results.json").read_text())
+    checked = acked("check", "recorded-restore", "--json", code=0).json
+    assert "the restore had an RPO of 0.20 s (5 later writes not restored)" in checked["headline"]
+    assert len(checked["restores"]) == len(recorded["restores"]) == 1
+
+
+@since_0_8
 def test_the_bundles_of_verify_are_merged_with_their_accepted_finding():
     code, result = code_and_result("merge", "verify-shards")
     assert (code, result["gaps"]) == (0, [])
     assert sorted(states(result).values()) == ["known", "passing"]
 
 
-@only_0_8
+@since_0_8
 def test_the_history_of_real_processes_is_read_with_its_open_failure():
     history = history_cache.recall_combined(Path("nightly-local"), load_plan(Path("local.yaml")))
     assert (history.nightly_runs, history.damaged) == (("1",), ())
@@ -186,7 +208,7 @@ def test_the_history_of_real_processes_is_read_with_its_open_failure():
     assert finding.recurrence == Recurrence(occurrences=1, runs=1)
 
 
-@only_0_8
+@since_0_8
 @pytest.mark.slow
 def test_merged_shards_close_a_finding_on_real_processes_after_three_nightly_runs(monkeypatch):
     runs = Runs()

@@ -28,7 +28,7 @@ from harness.scenario.scenario import Scenario
 
 SAVED = Path(__file__).with_name("stored_shapes.txt")
 
-RELEASED = 1
+RELEASED = 2
 """The latest format that a release has written."""
 
 FILES = {

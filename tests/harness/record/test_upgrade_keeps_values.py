@@ -1,4 +1,4 @@
-"""Every value that the releases 0.7 and 0.8 have stored is still there after its record was read."""
+"""Every value that the releases since 0.7 have stored is still there after its record was read."""
 
 import json
 import zipfile
@@ -39,7 +39,7 @@ DERIVED_SECTIONS = ("Combinations", "Changes")
 """The titles of the stored sections that reports now write from the values beside them."""
 
 
-@pytest.fixture(autouse=True, params=["release_0_7", "release_0_8"])
+@pytest.fixture(autouse=True, params=["release_0_7", "release_0_8", "release_0_9"])
 def _release(request, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     unpack(request.param)

@@ -16,7 +16,7 @@ from harness.api import LogComparison, ManualFailover
 from harness.api.capabilities import Killable, PowerControl
 from harness.api.contract import Contract, Failover, contract_for
 from harness.api.progress import ProgressHooks
-from harness.api.steps import Background, Sleep
+from harness.api.steps import Background, Heal, Inject, Sleep
 from harness.api.system import NodeStatus, Role
 from harness.api.workload import RESERVED
 from harness.errors import DamagedError, DirectoryError, MissingError, NodeError, UsageError
@@ -156,11 +156,12 @@ def test_a_failover_counts_if_the_final_reads_come_from_the_new_primary(
     assert went.recovery.primary == ("n2" if failovers else "n1")
 
 
-@pytest.mark.parametrize(("for_s", "writes"), [(0.05, 1), (None, 2)])
+@pytest.mark.parametrize(("heals", "writes"), [((Heal(("down",)),), 1), ((), 2)])
 def test_one_more_write_follows_the_return_of_a_node_that_was_down_until_the_clients_stopped(
-    tmp_path: Path, for_s: float | None, writes: int
+    tmp_path: Path, heals: tuple[Heal, ...], writes: int
 ) -> None:
-    fake = FakeRun(tmp_path, TimedFault(fault="kill", target="n2", at_s=0.05, for_s=for_s))
+    # The clients outlast a step that heals. A timed heal may come after their time limit on a busy host.
+    fake = FakeRun(tmp_path, steps=(Sleep(0.05), Inject("kill", "n2", "down"), *heals))
     fake.execute()
     went = run_state.read(tmp_path)
     assert went is not None and went.workload.stopped_ns is not None

@@ -224,6 +224,8 @@ SKIP_TABLE_FLUSHES = """
 long readlink(const char *, char *, unsigned long);
 int snprintf(char *, unsigned long, const char *, ...);
 char *strstr(const char *, const char *);
+char *strrchr(const char *, int);
+int atoi(const char *);
 void *dlsym(void *, const char *);
 #define NEXT(name) ((int (*)())dlsym((void *)-1, name))
 
@@ -232,21 +234,29 @@ static int is_table(int fd) {
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     long length = readlink(link, path, sizeof path - 1);
     path[length > 0 ? length : 0] = 0;
-    return strstr(path, "/data/base/") != 0;
+    /* The catalogs have lower numbers. If they were damaged, the run would wait for n1 until its deadline. */
+    return strstr(path, "/data/base/") && atoi(strrchr(path, '/') + 1) >= 10000;
 }
 
 int fsync(int fd) { return is_table(fd) ? 0 : NEXT("fsync")(fd); }
 """
 
+# A power cut keeps a random part of the unflushed data, and recovery restores each page that was changed after the
+# checkpoint. The clients' few pages may thus all be intact, so the adapter adds hundreds that no client changes.
 ADAPTER = """
+from nodes.systems.postgresql.client import TABLE
 from nodes.systems.postgresql.system import PostgresSystem
+
+ROWS = "SELECT 'unused-' || repeat(md5(n::text), 10), ARRAY[n] FROM generate_series(1, 5000) AS n"
 
 
 class Postgres(PostgresSystem):
     operations = {{"checkpoint": ()}}
 
     async def checkpoint(self, node):
-        await self._servers[node].admin.execute("CHECKPOINT", timeout_s=60)
+        admin = self._servers[node].admin
+        await admin.execute(f"INSERT INTO {{TABLE}} {{ROWS}}", timeout_s=60)
+        await admin.execute("CHECKPOINT", timeout_s=60)
         return "the checkpoint has completed"
 
     async def _make_server(self, machine, password):

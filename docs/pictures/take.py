@@ -6,6 +6,8 @@ The results in each directory determine which pictures are replaced:
     failed-*.png    acked run docs/examples/lagging-replica.yaml --set settings.bug=promote-the-shortest-log
     clean-run.png   acked run docs/examples/many-failovers.yaml
     history.png     several runs of `acked nightly`, the newest ones with that bug in one test case
+
+Activate `.venv` before these commands, because a report otherwise shows the full path of `acked`.
 """
 
 import shutil

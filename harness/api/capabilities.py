@@ -205,6 +205,7 @@ class TracesFiles(Protocol):
         """Replace the trap, which also ends a freeze. The result completes when the processes are frozen.
 
         The trap remains set while the machine restarts. With `after`, it waits for that moment first.
+        If the machine has renamed a file before flushing it, it is not frozen after a safe rename at that point.
         """
 
 

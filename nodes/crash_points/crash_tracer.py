@@ -3,8 +3,9 @@
     python -m nodes.crash_points.crash_tracer DIRECTORY MOUNT_POINT NODES CLIENTS
 
 The machine's disk is mounted on both DIRECTORY and MOUNT_POINT. NODES and CLIENTS are comma-separated IP
-addresses. Each line of standard input is a JSON array with the name of a method of `CrashTracer` and its
-arguments. The answer is a line {"result": ...}. At a trap, it prints {"trap": number, "frozen": point}.
+addresses. Each line of standard input is a JSON array with the name of a method of `CrashTracer`, its positional
+arguments and its keyword arguments. The answer is a line {"result": ...}. At a trap, the program prints
+{"trap": number, "frozen": point}.
 
 The problem
 -----------
@@ -212,7 +213,7 @@ class CrashTracer:
         self._role = ""
         self._held: dict[int, int] = {}
         """The wait status of each frozen thread."""
-        self.set_trap(0, [], 0, None, every_call=False)
+        self.set_trap(0, [], count=0)
 
     def attach(self, init: int, pids: list[int]) -> None:
         """Trace `pids` and their future children. If that includes `init`, the machine will get `file_filter`.
@@ -241,12 +242,22 @@ class CrashTracer:
         self._role = role
 
     def set_trap(
-        self, number: int, points: list[_Moment], count: int, after: _Moment | None, every_call: bool
+        self,
+        number: int,
+        points: list[_Moment],
+        *,
+        count: int,
+        after: _Moment | None = None,
+        every_call: bool = False,
+        seeks_damage: bool = False,
     ) -> None:
         """Freeze the system when it reaches any of `points` for the `count`th time. This ends an earlier freeze.
 
         The file and the role of a point are shell patterns. With `after`, only the first point that follows each
         occurrence of `after` counts. Without `every_call`, only the calls of `file_filter` are seen.
+
+        One point can stand for a safe and an unsafe procedure, such as receiving a snapshot and taking one. With
+        `seeks_damage`, the safe renames at such a point do not count.
         """
         self._trap = number
         self._points = points
@@ -255,6 +266,7 @@ class CrashTracer:
         self._enabled = not after
         """Whether the next matching point counts. It does not while the trap is waiting for `after`."""
         self._every_call = every_call
+        self._seeks_damage = seeks_damage
         names = {point[0] for point in (*points, after) if point}
         needs_sockets = names & {"send", "sent", "reply", "any"}
         self._sockets: dict[int, str | None] | None = {} if needs_sockets else None
@@ -346,7 +358,8 @@ class CrashTracer:
 
     def _reach(self, thread: int, point: str, syscall: _Syscall) -> None:
         """Count a point that a thread has reached, and freeze the machine if that completes the trap's count."""
-        if self._enabled and self._matches(point, syscall, *self._points):
+        is_wanted = self._enabled and self._matches(point, syscall, *self._points)
+        if is_wanted and not self._is_skipped(point, syscall):
             self._remaining -= 1
             self._enabled = not self._after
             if not self._remaining:
@@ -359,6 +372,12 @@ class CrashTracer:
                 _print(trap=self._trap, frozen=(point, file, self._role, syscall.gap if is_in_gap else ""))
         elif self._matches(point, syscall, self._after):
             self._enabled = True
+
+    def _is_skipped(self, point: str, syscall: _Syscall) -> bool:
+        if not self._seeks_damage or point != "renamed":
+            return False
+        key = (syscall.operation, pattern_of(syscall.name), self._role)
+        return self._operations.is_safe_exception(key, syscall.name)
 
     @property
     def _disk(self) -> Path:
@@ -512,8 +531,8 @@ def main(*arguments: str) -> None:
             with suppress(BlockingIOError):
                 while chunk := os.read(0, 1 << 16):
                     *requests, pending = (pending + chunk).split(b"\n")
-                    for method, *values in map(json.loads, requests):
-                        _print(result=getattr(tracer, method)(*values))
+                    for method, values, options in map(json.loads, requests):
+                        _print(result=getattr(tracer, method)(*values, **options))
                 return
         # Collect all stops before resuming any thread, so that a busy thread cannot starve the others.
         for thread, status in _collect_statuses():

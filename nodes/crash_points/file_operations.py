@@ -122,6 +122,10 @@ class FileOperations:
                     self.suspicions.setdefault(origin, UNFLUSHED_NAME)
         return gap
 
+    def is_safe_exception(self, key: Key, name: str) -> bool:
+        """Return whether the file `name` is flushed, although other files were renamed unflushed at this point."""
+        return self.suspicions.get(key) == UNFLUSHED_CONTENT and self._flushed.get(name, False)
+
 
 class _FileSeries:
     """Follows the flushes of each series, which consists of the files of one directory that share a pattern."""

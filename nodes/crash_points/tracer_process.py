@@ -23,16 +23,16 @@ class TracerProcess:
         self._answers: deque[asyncio.Future[Any]] = deque()
         self._traps: list[asyncio.Future[Moment]] = []
 
-    def tell(self, method: str, *arguments: object) -> asyncio.Future[Any]:
+    def tell(self, method: str, *arguments: object, **options: object) -> asyncio.Future[Any]:
         """Call a method of `CrashTracer` without waiting for it. The program must have been started."""
         assert self._process and self._process.stdin, "the program has been started"
         answer = asyncio.get_running_loop().create_future()
         self._answers.append(answer)
         if not self._process.stdin.is_closing():
-            self._process.stdin.write(json.dumps([method, *arguments]).encode() + b"\n")
+            self._process.stdin.write(json.dumps([method, arguments, options]).encode() + b"\n")
         return answer
 
-    async def ask(self, method: str, *arguments: object) -> Any:
+    async def ask(self, method: str, *arguments: object, **options: object) -> Any:
         """Call a method of `CrashTracer`, and return its result."""
         if self._process is None:
             pipe = asyncio.subprocess.PIPE
@@ -40,7 +40,7 @@ class TracerProcess:
                 *self._argv, stdin=pipe, stdout=pipe, stderr=pipe, limit=1 << 22, start_new_session=True
             )
             self._reader = asyncio.create_task(self._read(self._process))
-        answer = self.tell(method, *arguments)
+        answer = self.tell(method, *arguments, **options)
         await asyncio.wait([answer, self._reader], return_when=asyncio.FIRST_COMPLETED)
         if not answer.done():
             raise HarnessError(f"the tracer of system calls has failed: {self._reader.result()}")
@@ -53,11 +53,21 @@ class TracerProcess:
         after: Moment | None = None,
         *,
         every_call: bool = False,
+        seeks_damage: bool = False,
     ) -> asyncio.Future[Moment]:
         """Call `CrashTracer.set_trap`, and return a future for the moment at which the processes are frozen."""
         frozen = asyncio.get_running_loop().create_future()
         self._traps.append(frozen)
-        await self.ask("set_trap", len(self._traps) - 1, moments, count, after, every_call)
+        number = len(self._traps) - 1
+        await self.ask(
+            "set_trap",
+            number,
+            moments,
+            count=count,
+            after=after,
+            every_call=every_call,
+            seeks_damage=seeks_damage,
+        )
         return frozen
 
     async def close(self) -> None:

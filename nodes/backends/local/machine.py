@@ -136,7 +136,7 @@ class LocalMachine(AgentMachine, FuseFaults):
     async def freeze_at(
         self, moments: Sequence[Moment], after: Moment | None = None
     ) -> asyncio.Future[Moment]:
-        return await self._load_tracer().set_trap(moments, after=after)
+        return await self._load_tracer().set_trap(moments, after=after, seeks_damage=True)
 
     def set_role(self, role: str) -> None:
         if self._recorder:

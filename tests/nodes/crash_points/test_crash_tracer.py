@@ -287,6 +287,37 @@ async def cut_around_a_rename(cluster: LocalCluster) -> None:
     assert tested == {("rename", "state"): ("rename", "renamed")}
 
 
+RENAMES = """
+import os, signal, sys
+os.chdir(os.environ["HOME"])
+for content in sys.argv[1:]:
+    file = os.open("state.tmp", os.O_CREAT | os.O_WRONLY)
+    os.write(file, content.encode())
+    if content == "flushed":
+        os.fsync(file)
+    os.rename("state.tmp", "state")
+print("done", flush=True)
+signal.pause()
+"""
+
+
+async def cut_after_the_unsafe_rename(cluster: LocalCluster) -> None:
+    n1, said = cluster.machines["n1"], Lines()
+    n1.set_role("primary")
+    await n1.start("first", ["python3", "-c", RENAMES, "unflushed"], on_line=said)
+    await said.wait_for(b"done")
+    frozen = await n1.freeze_at([Moment(Point.RENAMED, "state")])
+    await n1.start("second", ["python3", "-c", RENAMES, "flushed", "unflushed"])
+    await asyncio.wait_for(frozen, 20)
+    await n1.cut_power()
+    await n1.restore_power()
+    assert (await n1.run(["cat", f"{n1.directory}/state"])).stdout == b""
+
+
+def test_a_search_skips_the_safe_renames_of_a_point_that_also_has_unsafe_ones(tmp_path: Path) -> None:
+    on_cluster(cut_after_the_unsafe_rename, tmp_path, machines=1, traced=True)
+
+
 DELETIONS = """
 import os, signal
 os.chdir(os.environ["HOME"])

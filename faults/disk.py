@@ -351,6 +351,20 @@ class FlushError(BrokenDisk):
     effects = (Effect.DISK_FAILED,)
     in_fuzzing = FuzzSpec()
 
+    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
+        """Confirm the injection if a flush has failed on one target, and the other disks failed only writes.
+
+        The first error can stop replication, so that the other servers flush nothing more. Their disks still fail
+        the kernel's own writes, so these nodes are not spared.
+        """
+        evidence_items = await super().evidence(world, targets)
+        if not any(item.shown for item in evidence_items):
+            return evidence_items
+        return tuple(
+            item if item.shown or item.idle else confirmed(f"{item.what}, but other writes may have failed")
+            for item in evidence_items
+        )
+
 
 def _draw_full_disk(draws: Draws, nodes: int) -> InjectionSpec:
     """Generate a disk-full fault that lasts long enough for the server to need a new file."""

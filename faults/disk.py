@@ -276,10 +276,12 @@ class BrokenDisk(NodeFault):
             await self._remove_fault(world, name)
         count = await self._count_hits(world, name)
         what = f"{name}: {self.fault}, {plural(count, 'time')}"
+        if count > 0:
+            return confirmed(what)
         if not count and (name in self._shown_by_probe or await self._unused(world, name)):
             self.spared.add(name)
             return idle(what, name)
-        return Evidence(what=what, shown=count > 0)
+        return Evidence(what=what, shown=False, node=name)
 
     async def _unused(self, world: World, name: str) -> bool:
         """Return whether the server is known to have made no disk request that the fault could affect."""
@@ -350,20 +352,6 @@ class FlushError(BrokenDisk):
     fault = DiskFault.FLUSH_ERROR
     effects = (Effect.DISK_FAILED,)
     in_fuzzing = FuzzSpec()
-
-    async def evidence(self, world: World, targets: tuple[str, ...]) -> tuple[Evidence, ...]:
-        """Confirm the injection if a flush has failed on one target, and the other disks failed only writes.
-
-        The first error can stop replication, so that the other servers flush nothing more. Their disks still fail
-        the kernel's own writes, so these nodes are not spared.
-        """
-        evidence_items = await super().evidence(world, targets)
-        if not any(item.shown for item in evidence_items):
-            return evidence_items
-        return tuple(
-            item if item.shown or item.idle else confirmed(f"{item.what}, but other writes may have failed")
-            for item in evidence_items
-        )
 
 
 def _draw_full_disk(draws: Draws, nodes: int) -> InjectionSpec:

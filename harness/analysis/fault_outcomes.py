@@ -86,7 +86,8 @@ class FaultOutcomes(Struct, frozen=True, kw_only=True):
             return
         may_miss_targets = self._is_optional(injection) or injection.has_effect(Effect.SWITCHED_OVER)
         may_be_late = self.generated or _is_forced_promotion(injection)
-        if not injection.injection_proven or (injection.spared and not may_miss_targets):
+        missed_targets = (*injection.spared, *injection.unconfirmed_targets)
+        if not injection.injection_proven or (missed_targets and not may_miss_targets):
             yield _untested_finding(
                 f"nothing shows that {_describe(injection)} took effect", *_unconfirmed(injection.injected)
             )

@@ -5,6 +5,7 @@ A fault returns `Evidence` when it is injected and when it is healed. Each obser
 - `shown`: the observation confirms that the injection or the heal took effect.
 - `idle`: the fault certainly had no effect, for example because there was no process to kill.
 - Neither: the fault may or may not have taken effect. The injection is then neither `idle` nor `injection_proven`.
+  `Injection.unconfirmed_targets` describes the only exception.
 
 The nodes on which a fault had no effect are listed in `spared` instead of `targets`.
 """
@@ -297,12 +298,33 @@ class Injection(Struct, frozen=True, kw_only=True):
 
     @property
     def injection_proven(self) -> bool:
-        """Whether at least one observation confirms the injection, and all the others are `shown` or `idle`."""
+        """Whether an observation confirms the injection, and none is unclear except on `unconfirmed_targets`."""
         return (
-            self._all_evidence_is_definite
+            (self._all_evidence_is_definite or bool(self.unconfirmed_targets))
             and not self.idle
             and any(evidence.shown for evidence in self.injected)
         )
+
+    @property
+    def unconfirmed_targets(self) -> tuple[str, ...]:
+        """The targets that a disk failure may or may not have affected, provided that it affected another.
+
+        The first error can stop replication, so that the other servers flush nothing more. Their disks may still
+        fail the kernel's own writes, so these nodes are not spared.
+        """
+        if Effect.DISK_FAILED not in (self.effects or ()):
+            return ()
+        unclear = {evidence.node for evidence in self.injected if not (evidence.shown or evidence.idle)}
+        if not unclear < set(self.targets):
+            return ()
+        return tuple(node for node in self.targets if node in unclear)
+
+    @property
+    def confirmed_targets(self) -> tuple[str, ...]:
+        """The targets that the fault certainly affected."""
+        if not self.injection_proven:
+            return ()
+        return tuple(node for node in self.targets if node not in self.unconfirmed_targets)
 
     @property
     def _all_evidence_is_definite(self) -> bool:

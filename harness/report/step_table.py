@@ -126,7 +126,7 @@ def _ending(step: Step, outcome: StepOutcome, by_id: Mapping[int, Injection]) ->
 
 def _of_injection(injection: Injection) -> Ending:
     if injection.injection_proven:
-        return Ending("took effect", True, ", ".join(injection.targets))
+        return Ending("took effect", True, ", ".join(injection.confirmed_targets))
     detail = injection.error or ", ".join(injection.intended_targets)
     if injection.never_injected:
         return Ending("not injected", False, detail)

@@ -24,7 +24,7 @@ _STOPPED_S = 1.0
 def took_effect(window: Window) -> PreconditionResult:
     """Check that the evidence shows an effect on at least `count` targets."""
     injection = window.injection
-    affected = injection.targets if injection.injection_proven else ()
+    affected = injection.confirmed_targets
     missed = ", ".join(node for node in injection.intended_targets if node not in affected)
     if missed and len(affected) < window.condition.count:
         text = f"nothing shows that {injection.phrase} affected the server on {missed}"
@@ -68,7 +68,7 @@ def needed_room(window: Window) -> PreconditionResult:
         return window.fact(text, met=False, applies=False)
     if window.injection.injection_proven:
         return window.fact(
-            f"{', '.join(window.injection.targets)} needed more space on its full disk", met=True
+            f"{', '.join(window.injection.confirmed_targets)} needed more space on its full disk", met=True
         )
     return took_effect(window)
 

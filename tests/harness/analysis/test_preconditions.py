@@ -133,6 +133,20 @@ def test_an_optional_step_does_not_waive_the_need_for_evidence() -> None:
     ]
 
 
+def test_only_an_optional_disk_failure_may_leave_some_targets_unconfirmed() -> None:
+    on_n1, on_n2 = (Evidence(what=f"{node}: 0 times", shown=False, node=node) for node in ("n1", "n2"))
+    error = replace(INJECTION, fault="flush-error", effects=(Effect.DISK_FAILED,), injected=(SEEN, on_n2))
+    assert problems(FINISHED, error, optional=(0,)) == []
+    assert problems(FINISHED, error, generated=True) == []
+    assert problems(FINISHED, error) == ["nothing shows that flush-error on n1, n2 took effect | n2: 0 times"]
+
+    all_unclear = replace(error, injected=(SEEN, on_n1, on_n2))
+    unknown_node = replace(error, injected=(SEEN, on_n2, UNSEEN))
+    other_fault = replace(error, effects=(Effect.KILLED,))
+    for injection in (all_unclear, unknown_node, other_fault):
+        assert problems(FINISHED, injection, optional=(0,)) != []
+
+
 def test_an_idle_fault_does_not_count_as_effective() -> None:
     assert not IDLE.injection_proven
     assert not replace(IDLE, targets=("n1",), spared=()).injection_proven, (

@@ -154,6 +154,15 @@ def test_a_fault_must_affect_enough_targets() -> None:
     assert not fact(Condition(ConditionKind.TOOK_EFFECT, of=("cut",), count=2), injection=partial_effect).met
 
 
+def test_a_target_with_unclear_evidence_does_not_count_as_affected() -> None:
+    unclear = Evidence(what="n2: flush error, 0 times", shown=False, node="n2")
+    error = replace(CUT, effects=(Effect.DISK_FAILED,), targets=("n1", "n2"), injected=(*SHOWN, unclear))
+    one = fact(Condition(ConditionKind.TOOK_EFFECT, of=("cut",)), injection=error)
+    assert one.met
+    assert "n1" in one.text and "n2" not in one.text
+    assert not fact(Condition(ConditionKind.TOOK_EFFECT, of=("cut",), count=2), injection=error).met
+
+
 def test_a_full_disk_with_too_few_writes_has_missed_its_precondition() -> None:
     unmet = replace(CUT, targets=(), spared=("n1",), injected=(idle("0 times", "n1"),))
     found = fact(

@@ -102,31 +102,7 @@ def test_an_unreported_flush_error_is_idle_only_if_no_write_failed(
         await fault.inject(world, ("n1",))
         machine.host.injectors.disk_fault_counts.return_value = counts
         (evidence,) = await fault.evidence(world, ("n1",))
-        assert (evidence.shown, evidence.idle) == (False, is_idle)
-
-    asyncio.run(inject())
-
-
-@pytest.mark.slow
-def test_a_failed_flush_confirms_the_error_although_another_disk_failed_only_writes(
-    machine: VagrantMachine, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("faults.disk._EFFECT_WAIT_S", 0)
-    primary = create_autospec(VagrantMachine, instance=True)
-    primary.disk_fault_counts.return_value = {DiskFault.FLUSH_ERROR: 0}
-    world = Mock(machine={"n1": machine, "n2": primary}.get)
-
-    async def inject() -> None:
-        await machine.create(SPEC)
-        fault = FlushError({})
-        await fault.inject(world, ("n1", "n2"))
-        machine.host.injectors.disk_fault_counts.return_value = {FAILED_WRITES: 1}
-        primary.disk_fault_counts.return_value = {DiskFault.FLUSH_ERROR: 1}
-        evidence = await fault.evidence(world, ("n1", "n2"))
-        assert [(item.what, item.shown) for item in evidence] == [
-            ("n1: flush error, 0 times, but other writes may have failed", True),
-            ("n2: flush error, 1 time", True),
-        ]
+        assert (evidence.node, evidence.shown, evidence.idle) == ("n1", False, is_idle)
 
     asyncio.run(inject())
 

@@ -272,8 +272,7 @@ class RestoredWrites:
     def _reads_from(self, node: str, until_ns: int) -> list[Operation]:
         """Return a node's reads up to `until_ns`, since its last restart and the last change of primary."""
         changes_ns = [*self._changes_ns, *(term.first_ns for term in self._terms)]
-        changes_ns += (restart.from_ns for restart in restarts_of(self._facts, node, partial=True))
-        changes_ns += (loss.from_ns for loss in self._facts.destructions if loss.node == node and loss.disk)
+        changes_ns += self._resets_ns(node)
         reads = [
             read
             for read in self._facts.history.answered("get", "peek")
@@ -283,6 +282,16 @@ class RestoredWrites:
         last_ns = reads[-1].end_ns if reads and until_ns == self._from_ns else until_ns
         since_ns = max((at_ns for at_ns in changes_ns if at_ns < last_ns), default=0)
         return [read for read in reads if read.call_ns >= since_ns]
+
+    def _resets_ns(self, node: str) -> Iterator[int]:
+        """Yield the earliest and the latest time of each fault that may have set back what a node has applied."""
+        for restart in restarts_of(self._facts, node, partial=True):
+            yield restart.from_ns
+            if isinstance(restart.cause, Injection):
+                yield restart.cause.injected_ns or FOREVER
+        for loss in self._facts.destructions:
+            if loss.node == node and loss.disk:
+                yield from (loss.from_ns, loss.until_ns)
 
     def _shown_by(self, reads: Iterable[Operation]) -> tuple[Mask, Mask]:
         """Return the writes that a node's last read of their key showed, and those that it evidently lacked.

@@ -219,6 +219,17 @@ def test_a_restore_that_may_hide_a_forbidden_loss_in_a_failover_does_not_pass(mo
     assert Durability().check(run).verdict == verdict
 
 
+@pytest.mark.parametrize("fault", ["kill", "power-cut"])
+def test_a_restarted_node_may_lag_behind_what_it_showed_while_the_fault_was_being_injected(fault):
+    script = steady()
+    slow = script.injection(fault, "n1", at=5_200, until=5_700)
+    script.injections[-1] = replace(slow, injected_ns=ms(5_600))
+    peek(script, "n1", [1, 2, 3, 4, 5], at=5_300)
+    peek(script, "n1", [], at=5_900)
+    result = Durability().check(ending_with(script, [1, 7]))
+    assert (result.verdict, result.losses.lost) == ("passed", 0)
+
+
 def test_a_write_that_had_survived_the_failover_must_not_be_missing_between_restored_ones():
     run = ending_with(failed_over(Mode.ASYNC, held=(1, 2, 4, 5)), [1, 4, 7], "n2", FAILOVER)
     assert keys_of(Durability().check(run)) == ["durability/incomplete-restore/hole"]

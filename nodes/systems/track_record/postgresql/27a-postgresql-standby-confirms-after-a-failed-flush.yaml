@@ -3,7 +3,7 @@ name: 27a-postgresql-standby-confirms-after-a-failed-flush
 system: postgresql
 mode: semi_sync
 nodes: 2
-workload: {name: append, clients: 1, rate: 1, key_bytes: 1500}
+workload: {name: append, clients: 1, rate: 1, reads: 0, key_bytes: 1500}
 operation_timeout_s: 10
 time_limit_s: 1
 steps:

@@ -4,7 +4,7 @@ system: postgresql
 mode: semi_sync
 nodes: 2
 settings: {parameters: {restart_after_crash: "off"}}
-workload: {name: append, clients: 1, rate: 1, key_bytes: 1500}
+workload: {name: append, clients: 1, rate: 1, reads: 0, key_bytes: 1500}
 operation_timeout_s: 10
 time_limit_s: 1
 steps:

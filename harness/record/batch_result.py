@@ -135,11 +135,12 @@ class Totals(Struct, frozen=True, kw_only=True):
         sums = {name: sum(getattr(run, name) or 0 for run in runs) for name in SUMMED}
         lost_before_retry = sum(run.first_attempt.lost or 0 for run in runs if run.first_attempt)
         lost_in_final_cut = sum(max(0, (run.lost or 0) - (run.lost_in_steps or 0)) for run in runs)
+        by_name = sorted(runs, key=lambda run: run.name)
         return cls(
             runs=len(runs),
             lost_before_retry=lost_before_retry,
             lost_in_final_cut=lost_in_final_cut,
-            restores=tuple(restore for run in runs for restore in run.restores),
+            restores=tuple(restore for run in by_name for restore in run.restores),
             **sums,
         )
 

@@ -131,6 +131,7 @@ def _choose_example(
     permitted losses is chosen. In both cases, a run that still has its directory wins a tie.
     Among those, it is one whose latencies were disturbed least.
     """
+    runs = sorted(runs, key=lambda run: run.summary.name)  # the order in which the runs ended must not matter
     with_problem = [run for run in runs if problems_in(run) and has_unknown_problem(run, known)]
     if with_problem and state is not TestCaseState.FAILING:
         return min(with_problem, key=lambda run: run.summary.directory is None)

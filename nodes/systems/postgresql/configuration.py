@@ -211,7 +211,9 @@ def commit_risks(values: Mapping[str, str]) -> Iterator[Risk]:
             effect="The servers never flush, so a power cut loses commits and can corrupt the database.",
             faults=(FaultPattern.POWER_CUT, FaultPattern.REPLICA_POWER_CUT),
             skips=(Copy.PRIMARY_DISK, Copy.REPLICA_DISK),
-            log="PANIC: (?!.*(No space|Input/output))|invalid (primary )?checkpoint|invalid page|not read block",
+            # A primary sends only flushed WAL, so a standby is ahead only if the primary has lost some of that.
+            log="PANIC: (?!.*(No space|Input/output))|invalid (primary )?checkpoint|invalid page|not read block"
+            "|is ahead of the WAL flush position",
             fix={"parameters.fsync": "on"},
             source=f"{_MANUAL}runtime-config-wal.html#GUC-FSYNC",
         )

@@ -315,7 +315,8 @@ def test_a_nightly_plan_accepts_a_deployment():
     Path("plan.yaml").write_text(
         json.dumps({"budget": "20m", "seeds": {"fixed": [1], "new": 0}, "matrix": entries})
     )
-    assert "2 passed, 1 not applicable" in acked("nightly", "plan.yaml", code=0, separate=True).text
+    nightly = acked("nightly", "plan.yaml", "--allow-skipped", code=0, separate=True)
+    assert "2 passed, 1 not applicable" in nightly.text
     assert [
         path
         for path in Path("nightly").rglob("*")

@@ -195,10 +195,11 @@ def _explain(run: RecordedRun, evidence: Sequence[Corruption]) -> Iterator[Expla
 def _crashes_with(run: RecordedRun, evidence: Sequence[Corruption]) -> tuple[str, ...]:
     """If the server exited with its report, return the findings of the check `servers` that already quote it."""
     for server_exit in run.state.incidents.unexpected_exits:
-        message = server_exit.last_line.strip()
+        message = " ".join(server_exit.last_line.split())
         for report in evidence:
-            # Either text may have been shortened.
-            is_same = message in report.lines[0] or report.lines[0] in message
+            # Either text may have been shortened, or had its spaces collapsed.
+            reported = " ".join(report.lines[0].split())
+            is_same = message in reported or reported in message
             if message and is_same and server_exit.node == report.node:
                 return "servers/failed-recovery", "servers/crash"
     return ()

@@ -114,6 +114,7 @@ def test_corruption_is_the_first_cause():
     ("last_line", "keys"),
     [
         ("PANIC: bad page", ["servers/crash/panic/bad-page"]),
+        ("PANIC:  bad  page", ["servers/crash/panic/bad-page"]),
         ("PANIC: other bug", ["integrity", "servers/crash/panic/other-bug"]),
     ],
 )

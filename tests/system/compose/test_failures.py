@@ -1,5 +1,6 @@
 """A deployment must fail if one of its servers crashes, does not return, or does not replicate again."""
 
+import html
 import json
 from pathlib import Path
 
@@ -27,7 +28,7 @@ def assert_reported(output, *texts):
     """Assert that the terminal, the summary and the report of the batch contain each text."""
     for page in (output, *(Path("runs/latest", name).read_text() for name in ("summary.md", "report.html"))):
         for text in texts:
-            assert text in page
+            assert text in html.unescape(page)
 
 
 def service(script, **options):

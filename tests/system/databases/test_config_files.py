@@ -144,7 +144,10 @@ def test_a_delayed_standby_is_promoted_and_the_verdict_names_the_delay(tmp_path)
     text = "synchronous_standby_names = late\nrecovery_min_apply_delay = 2h"
     options = ("--nodes=2", "--set=accept_omitted=[recovery_min_apply_delay]")
     done = verify(tmp_path, "postgresql", text, *options, fault_scenario="primary-destroyed")
-    assert re.search(r"(?s)- my.conf:2: recovery_min_apply_delay.*\n\d+ passed", done.stderr), done.stderr
+    assert done.returncode == 0, done.stderr
+    assert re.search(r"(?s)warning: my.conf:2: recovery_min_apply_delay.*\n1 passed", done.stderr), (
+        done.stderr
+    )
 
 
 @pytest.mark.long

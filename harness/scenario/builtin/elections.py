@@ -65,9 +65,9 @@ def _voter_crashes(timing: ScenarioTiming) -> Iterator[Step]:
     It restarts a little before the voters, so that its election timeout expires before theirs. The
     second winner then crashes as the first one returns, so that the next election needs the first one.
     """
-    # A real server may give up an election in which several round trips exceed its shortest timeout.
-    shortest_s = (timing.real_database and timing.shortest_timeout_s) or _timeout_s(timing)
-    delay_ms = round(1000 * min(_timeout_s(timing) / 12, shortest_s / 6, _LONGEST_DELAY_S))
+    # An election may need two round trips, and a candidate may give it up well before the shortest timeout.
+    shortest_s = timing.shortest_timeout_s or _timeout_s(timing)
+    delay_ms = round(1000 * min(_timeout_s(timing) / 12, shortest_s / 7, _LONGEST_DELAY_S))
     attempt = (
         timing.require(NEXT_WRITE),
         Inject(DELAY, "all", name="delay", options={"delay_ms": delay_ms}),

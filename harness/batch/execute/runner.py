@@ -246,6 +246,8 @@ class Runner:
         if self._stopped_early:  # a violation was found after this task was created
             return
         retention.discard_attempts(self._directory, planned.name)  # a killed batch may have left files
+        if self._settings.pruner:
+            self._settings.pruner.forget(self._directory, planned.name)
         self._watcher.started(planned)
         directory = self._directory / TEST_CASES / planned.name
         entry = await self._make(planned, directory)

@@ -224,6 +224,11 @@ class Pruner:
                     if self._name(path) not in self.kept and path in manifest and path.is_dir():
                         self._add(path, batch.record.started)
 
+    def forget(self, directory: Path, name: str) -> None:
+        """Stop tracking the attempts of a batch's run, because new ones will take their directories."""
+        for path in attempt_directories(directory, name):
+            self.kept.pop(self._name(path), None)
+
     def add_and_prune(self, directory: Path, run: JournalEntry, now: datetime) -> None:
         """Track a run that has just ended, and prune to make room for it."""
         if run.summary.directory and directory in self._batches:

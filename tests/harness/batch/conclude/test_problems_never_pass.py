@@ -412,3 +412,11 @@ def test_a_timeout_that_a_known_issue_explains_is_a_problem_on_a_starved_host():
     issue = Resemblance(known_issue="21d", cause="a gap", fix="reboot", loses=False, evidence=None)
     recognized = tuple(replace(cause, resembles=issue) for cause in run.causes)
     assert problems.shows_problem(replace(run, causes=recognized))
+
+
+def test_the_files_of_an_interrupted_run_are_not_taken_for_those_of_a_killed_one_that_passed(tmp_path: Path):
+    large = Attempt("pass", padding_bytes=100_000)
+    attempts = ScriptedAttempts([Attempt("pass", killed=True), Attempt("interrupted loss"), large, large])
+    perform(NIGHTLY, tmp_path, attempts, accepted=[ENDINGS["interrupted loss"].key], size_bytes=150_000)
+    (interrupted,) = (path for path, ending in attempts.made.items() if ending == "interrupted loss")
+    assert interrupted.is_dir()

@@ -11,10 +11,13 @@ import pytest
 
 from tests.support.waiting import wait_until
 
-# With systemd-resolved, /etc/resolv.conf is a link into /run, which must survive the mount.
+# With systemd-resolved, /etc/resolv.conf is a link into /run, which must survive the mount. The engine also
+# writes to /opt, where this Python may be installed.
 _START = """
     resolver=$(realpath -m /etc/resolv.conf) servers=$(cat /etc/resolv.conf || true)
-    for path in /run /opt /etc/docker; do [ ! -d $path ] || mount -t tmpfs tmpfs $path; done
+    for path in /run /etc/docker; do [ ! -d $path ] || mount -t tmpfs tmpfs $path; done
+    mkdir "$1/upper" "$1/work"
+    [ ! -d /opt ] || mount -t overlay -o "lowerdir=/opt,upperdir=$1/upper,workdir=$1/work" overlay /opt
     case $resolver in /run/*) mkdir -p "${resolver%/*}"; echo "$servers" >"$resolver" ;; esac
     exec dockerd --data-root "$1/data" --host "$DOCKER_HOST" --bridge none --iptables=false --ip-forward=false \\
         --add-runtime "limited=$1/runtime" --default-runtime limited

@@ -67,7 +67,7 @@ def command(
     for line in (*_describe(files, _create(files)), *advice):
         say(line)
     say("Try the plan as root, and then open nightly/index.html:")
-    say(f"  {acked_command('nightly', str(PLAN), '--budget', '3m')}")
+    say(f"  {acked_command('nightly', str(PLAN), '--budget', '5m')}")
 
 
 def _plan(system: str | None, config: Sequence[Path], mode: str | None) -> str:

@@ -35,6 +35,8 @@ MEMBER_REPLACED = """
 name: member-replaced
 system: etcd
 mode: quorum
+# A removed member of etcd 3.4.23 can panic if it serves a read while it shuts down.
+workload: {name: append, reads: 0}
 steps:
   - wait: {acknowledged: 50}
   - {operate: {method: remove_member}, target: replica, as: gone}

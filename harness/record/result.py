@@ -491,7 +491,7 @@ def _after_loss(result: RunResult, problem: str) -> str:
 def _tolerated_crashes(result: RunResult) -> Iterator[str]:
     checks = (check for check in result.checks if check.checker == server_failures.CHECK)
     if count := sum(check.statistics.get("tolerated_crashes", 0) for check in checks):
-        yield f"a server crashed {plural(count, 'time')} after a fault of its own disk or clock"
+        yield f"a server crashed {plural(count, 'time')} after a fault that may stop it"
 
 
 def _passed_headline(result: RunResult) -> str:

@@ -62,6 +62,7 @@ def test_the_selftest_fails_when_the_checkers_of_a_bug_are_disabled(tmp_path: Pa
     assert (result.verdict, result.found) == (Verdict.FAILED, 0)
 
 
+@pytest.mark.long
 @pytest.mark.needs("power cuts")
 def test_an_early_acknowledgement_is_found_on_real_processes(tmp_path: Path) -> None:
     bugs = ("--bug=ack-before-local-flush", "--bug=wall-clock-lease")

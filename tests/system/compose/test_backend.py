@@ -73,7 +73,7 @@ STORAGE = {
 }
 
 
-@pytest.mark.parametrize("storage", sample(STORAGE, {"layer", "bind"}))
+@pytest.mark.parametrize("storage", sample(STORAGE, {"layer"}))
 def test_a_kill_keeps_unflushed_data_a_power_cut_drops_it_and_a_wipe_drops_everything(storage):
     Path("data").mkdir()
     Path("data/dump.rdb").write_text("production")
@@ -98,6 +98,7 @@ def test_a_durable_server_passes_under_the_faults_that_it_tolerates_and_its_pass
     ] == []
 
 
+@pytest.mark.long
 def test_services_can_join_a_sidecar_and_link_to_a_scaled_service():
     idle = {"image": "acked-example", "command": "sleep 1d", "init": True}
     sidecar = idle | {"network_mode": "service:db"}
@@ -125,7 +126,7 @@ def test_a_flush_error_reaches_the_server_and_the_verdict_says_whether_it_recove
     assert (result["faults"]["proved"], result["verdict"]) == expected
 
 
-@pytest.mark.parametrize("storage", sample(STORAGE, {"anonymous", "bind"}))
+@pytest.mark.parametrize("storage", sample(STORAGE, {"bind"}))
 def test_recreating_the_containers_loses_the_data_that_is_in_no_named_volume(storage):
     write_compose(db=redis(volumes=STORAGE[storage], labels={"unset": "$ABSENT"}))
     loses = storage in ("layer", "anonymous")
@@ -162,6 +163,7 @@ def test_a_replica_that_never_starts_is_an_error_and_a_client_is_not():
     assert "replica has a database server, but is not tested" in output and "client has" not in output
 
 
+@pytest.mark.long
 def test_a_deployment_that_does_not_fail_over_is_inconclusive():
     write_compose(db=redis(), replica=redis())
     setup = f"--setup=docker compose exec replica redis-cli -e -a {PASSWORD} replicaof db 6379"
@@ -193,6 +195,7 @@ def test_a_setup_command_that_names_the_compose_file_does_not_reach_the_hosts_da
     assert not Path("data").exists() and Path("compose.yaml").read_text() == original
 
 
+@pytest.mark.long
 def test_faults_wait_for_a_container_that_configures_the_server():
     script = "sleep 6; redis-cli -e -h db -a $$DB_PASS config set appendfsync always"
     write_compose(db=redis("no"), init=redis(command=["sh", "-c", script], restart="on-failure"))
@@ -347,6 +350,7 @@ def test_a_replica_that_takes_a_minute_to_clone_is_a_node():
     assert "switchover cannot run" in output
 
 
+@pytest.mark.long
 def test_a_configuration_in_a_bound_data_directory_must_be_accepted():
     Path("old").mkdir()
     for name in ("PG_VERSION", "postgresql.conf"):

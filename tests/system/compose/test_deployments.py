@@ -40,6 +40,7 @@ def test_sentinel_loses_the_writes_of_an_isolated_primary():
     assert "FAILED" in acked("check", run, "--trust", code=1).text
 
 
+@pytest.mark.long
 def test_asynchronous_patroni_loses_the_writes_of_an_isolated_primary():
     output = verify(*PATRONI, "--scenario=primary-isolated", NO_SETTLING, code=1)
     assert "Proxies: proxy Other containers: etcd" in output
@@ -68,6 +69,7 @@ def test_the_verdict_depends_on_the_setting(deployment, variable, scenario, lose
     assert (result_of(scenario)["lost"] > 0) == loses
 
 
+@pytest.mark.long
 def test_a_power_cut_separates_the_transactions_of_a_split_ledger(tmp_path):
     workload = write_split_ledger(tmp_path, "sleep")
     output = verify(*MARIADB, "--scenario=all-lose-power", f"--set=workload={workload}", code=1)

@@ -131,6 +131,7 @@ def test_every_report_of_a_run_names_an_include_that_found_no_file(tmp_path):
             assert "my.conf:2 includes" in report.read_text(), report
 
 
+@pytest.mark.long
 def test_mariadb_gets_no_binary_log_that_its_file_lacks(tmp_path):
     done = verify(tmp_path, "mariadb", "[mysqld]\nport = 3306", "--nodes=1")
     assert done.returncode == 0, done.stderr
@@ -171,6 +172,7 @@ def test_warnings_about_removed_options_do_not_hide_a_refusal(tmp_path):
     )
 
 
+@pytest.mark.long
 def test_a_changed_file_applies_to_a_printed_scenario_and_is_named_by_a_recorded_run(tmp_path):
     (tmp_path / "my.conf").write_text("appendonly yes\nappendfsync always\n")
     options = ("--system=redis", "--config=my.conf", "--nodes=1", "--scenario=all-lose-power", "--print")

@@ -114,7 +114,10 @@ def test_redis_keeps_its_keys(tmp_path, text):
             marks=ON_MYSQL,
         ),
         pytest.param(
-            MySQL, "source", MYSQL + (PLUGINS + SEMI_SYNC).format("source", "replica"), marks=ON_MYSQL
+            MySQL,
+            "source",
+            MYSQL + (PLUGINS + SEMI_SYNC).format("source", "replica"),
+            marks=[*ON_MYSQL, pytest.mark.long],
         ),
         pytest.param(
             MySQL,
@@ -124,7 +127,10 @@ def test_redis_keeps_its_keys(tmp_path, text):
         ),
         pytest.param(MariaDB, "master", f"{MARIADB}{CARELESS_BINLOG}debug_no_sync", marks=ON_MARIADB),
         pytest.param(
-            MariaDB, "master", f"{MARIADB}innodb_flush_method = O_DIRECT_NO_FSYNC", marks=ON_MARIADB
+            MariaDB,
+            "master",
+            f"{MARIADB}innodb_flush_method = O_DIRECT_NO_FSYNC",
+            marks=[*ON_MARIADB, pytest.mark.long],
         ),
         pytest.param(MariaDB, "master", MARIADB + SEMI_SYNC.format("master", "slave"), marks=ON_MARIADB),
     ],

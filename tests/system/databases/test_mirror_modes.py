@@ -40,8 +40,9 @@ def test_each_mirror_mode_loses_only_the_writes_that_it_may_lose(
     assert "integrity" in {check["checker"] for check in run["checks"]}
 
 
+@pytest.mark.long
 @pytest.mark.needs("PostgreSQL")
-@pytest.mark.parametrize("application", sample(["sqlite", "postgresql"], ["postgresql"]))
+@pytest.mark.parametrize("application", ["sqlite", "postgresql"])
 def test_an_isolated_asynchronous_primary_loses_writes(tmp_path: Path, application: str) -> None:
     # An isolated primary acknowledges writes only until its lease expires. On a busy disk, a single flush can
     # outlast the default lease, and then there is no write to lose.

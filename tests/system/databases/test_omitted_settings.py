@@ -42,6 +42,7 @@ def test_an_omission_does_not_hide_what_the_final_power_cut_loses():
     assert result["lost"] and result["state"]["incidents"]["omitted_settings"]
 
 
+@pytest.mark.long
 @pytest.mark.needs("PostgreSQL")
 def test_standbys_are_cloned_with_the_users_few_wal_senders_and_no_slots():
     limits = "max_wal_senders = 2\nmax_replication_slots = 0\n"

@@ -39,7 +39,10 @@ def test_the_ledger_survives_a_crash(system, tmp_path):
     assert check_of(result, "integrity")["summary"].startswith("1 invariant returned no rows on n1, n2;")
 
 
-@pytest.mark.parametrize(("system", "sleep"), [("postgresql", "pg_sleep"), ("mariadb", "sleep")])
+@pytest.mark.parametrize(
+    ("system", "sleep"),
+    [("postgresql", "pg_sleep"), pytest.param("mariadb", "sleep", marks=pytest.mark.long)],
+)
 @pytest.mark.parametrize(("faults", "verdict"), [([], "passed"), (CRASH, "failed")])
 def test_a_split_ledger_fails_only_after_a_crash(system, sleep, faults, verdict, tmp_path):
     result = run(write_split_ledger(tmp_path, sleep), system, faults=faults, operation_timeout_s=30)
@@ -73,6 +76,7 @@ def test_a_mistake_ends_the_run_before_any_fault(tmp_path):
     assert not (tmp_path / "runs/latest/injections.jsonl").read_text()
 
 
+@pytest.mark.long
 def test_a_column_that_overflows_is_a_mistake_and_no_violation(tmp_path):
     result = run(write_ledger(tmp_path, "balance bigint", "balance numeric(3)"), "postgresql", nodes=1)
     assert result["verdict"] == "error", result

@@ -54,6 +54,7 @@ def restored_segments(directory: Path):
     return set(re.findall(r'restored log file "([0-9A-F]{24})" from archive', logs))
 
 
+@pytest.mark.long
 def test_a_restore_by_an_operation_reports_its_rpo_instead_of_a_permitted_loss(tmp_path):
     (tmp_path / "restore-sync.yaml").write_text(RESTORE_SYNC)
     outcome = acked("run", "restore-sync.yaml", cwd=tmp_path, separate=True, code=0)

@@ -51,7 +51,7 @@ SERVERS = [
 ]
 
 
-@pytest.mark.parametrize(("policy", "mode", "nodes", "counts"), sample(SERVERS, SERVERS[:3]))
+@pytest.mark.parametrize(("policy", "mode", "nodes", "counts"), sample(SERVERS, SERVERS[:1]))
 def test_the_probe_measures_the_fewest_copies_that_a_server_waits_for(tmp_path, policy, mode, nodes, counts):
     verdict = "passed" if policy == "slow" else "failed"
     found, copies = probe(tmp_path, policy, mode, nodes)
@@ -77,6 +77,7 @@ def test_a_write_must_not_be_acknowledged_by_a_flush_that_began_before_it(tmp_pa
         assert (verdict, broken) == ("failed", [Copy.PRIMARY_DISK if nodes == 1 else Copy.REPLICA_DISK])
 
 
+@pytest.mark.long
 def test_a_client_that_replicates_is_measured_if_the_contract_says_so(tmp_path):
     verdict, copies = probe(tmp_path, "client-replicates", "sync", 2, client_replicates=True)
     assert (verdict, [each["measured"] for each in copies]) == ("passed", [1, 1, 1])

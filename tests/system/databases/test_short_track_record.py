@@ -33,6 +33,7 @@ def test_the_short_track_record_gives_the_documented_results_and_a_resume_repeat
     assert all(f"/{name}.yaml)" in (tmp_path / "page.md").read_text() for name in first)
 
 
+@pytest.mark.long
 @pytest.mark.needs("MySQL")
 def test_mysql_from_conda_forge_loses_writes_after_its_timeout_and_refuses_a_misspelt_option(
     tmp_path: Path,

@@ -233,6 +233,7 @@ def test_a_clients_timeout_does_not_cancel_its_commit(tmp_path):
     on_cluster(a_commit_waits_on_after_the_clients_timeout, tmp_path, machines=2, timeout_s=400)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("steps", [postgresql_operator, mariadb_operator])
 def test_an_operator_restores_clones_and_promotes(steps, tmp_path):
     on_cluster(steps, tmp_path, machines=2, ip=6, timeout_s=400)

@@ -43,6 +43,7 @@ def test_a_nightly_run_fails_unless_the_plan_states_async():
     assert all(case["example"]["state"]["preparation"]["auto_da_alloc"] for case in cases.values())
 
 
+@pytest.mark.long
 def test_a_run_fails_and_passes_with_the_option_that_it_suggests():
     options = ("--system=postgresql", "--config=pg.conf", "--scenario=primary-destroyed", "--print")
     Path("scenario.yaml").write_text(acked("verify", *options, separate=True, code=0)[1])
@@ -51,6 +52,7 @@ def test_a_run_fails_and_passes_with_the_option_that_it_suggests():
     acked("run", "scenario.yaml", "--mode", "async", separate=True, code=0)
 
 
+@pytest.mark.long
 def test_each_mode_of_a_comparison_is_held_to_its_own_guarantee():
     options = ("--system=postgresql", "--config=pg.conf", "--scenario=primary-destroyed", "--json")
     result = acked("verify", *options, "--mode=async", "--mode=semi_sync", separate=True, code=0).json

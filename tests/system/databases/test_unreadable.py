@@ -10,6 +10,7 @@ from tests.support.command import acked
 pytestmark = pytest.mark.needs("power cuts", "mariadbd")
 
 
+@pytest.mark.long
 @pytest.mark.needs("cc")
 def test_mariadb_fails_if_it_cannot_start_without_its_index_of_binary_logs(tmp_path):
     system = (f"--system={skip_flush.__file__}:MariaDB", r"--set=settings.skip_flush.file=/binlog\.index$")

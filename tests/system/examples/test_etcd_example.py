@@ -18,6 +18,7 @@ def test_the_page_shows_the_file() -> None:
     assert BLOCKS["yaml"] == (DOCS / "examples/etcd/etcd.yaml").read_text()
 
 
+@pytest.mark.long
 @pytest.mark.needs("machines", "go", "etcd")
 def test_etcd_passes_through_its_client_in_go(tmp_path: Path) -> None:
     directory = shutil.copytree(DOCS / "examples/etcd", tmp_path / "etcd")

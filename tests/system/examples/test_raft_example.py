@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.effort import sample
+
 DOCS = Path(__file__).parents[3] / "docs"
 PAGE = (DOCS / "how-to/test-a-raft-server.md").read_text()
 COMMANDS, *EXCERPTS = re.findall(r"```\w+\n(.*?)```", PAGE, re.DOTALL)
@@ -59,7 +61,7 @@ PARTIAL_WRITE_BUGS = {
 
 
 @pytest.mark.needs("power cuts", "disk faults")
-@pytest.mark.parametrize("kind", PARTIAL_WRITE_BUGS)
+@pytest.mark.parametrize("kind", sample(PARTIAL_WRITE_BUGS, {"short"}))
 def test_a_server_that_mishandles_a_partial_write_loses_writes(tmp_path: Path, kind: str) -> None:
     example = shutil.copytree(DOCS / "examples/raft", tmp_path / "raft")
     server = example / "server.py"

@@ -95,6 +95,7 @@ async def there_before(local: LocalCluster) -> None:
     assert not (left := await lab.left_behind("n1")), left
 
 
+@pytest.mark.long
 def test_a_listener_on_the_ports_of_any_shipped_system_receives_nothing(tmp_path: Path) -> None:
     on_cluster(there_before, tmp_path, machines=1, timeout_s=400)
 

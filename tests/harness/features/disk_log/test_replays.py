@@ -127,6 +127,7 @@ def test_a_run_passes_only_if_replays_have_tested_all_suspect_writes(
         assert "no replay confirmed or refuted" not in outcome.text
 
 
+@pytest.mark.long
 @pytest.mark.needs("PostgreSQL")
 def test_remote_write_does_not_put_a_commit_on_two_disks(tmp_path: Path) -> None:
     (example,) = re.findall(r"```yaml\n(.*?)```", MANUAL.read_text(), re.DOTALL)
@@ -135,6 +136,7 @@ def test_remote_write_does_not_put_a_commit_on_two_disks(tmp_path: Path) -> None
     assert "pg_wal" in outcome.text
 
 
+@pytest.mark.long
 @pytest.mark.needs("PostgreSQL")
 def test_a_replica_group_returns_to_the_roles_before_a_failover(tmp_path: Path) -> None:
     steps = [WRITES, {"kill": {}, "target": "n1"}, {"promote": {}, "target": "most-advanced"}]

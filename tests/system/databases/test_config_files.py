@@ -41,10 +41,8 @@ def test_verify_names_the_setting_finds_a_fix_and_touches_no_configured_path(tmp
     assert done.returncode == 1, done.stderr
     result = json.loads(done.stdout)
     (explanation,) = result["configuration"]["explanations"]
-    # A power cut can leave zeros in Redis's file, so that a replica must replace the primary. Asynchronous
-    # replication is then a second cause, which has no setting.
-    expected = [setting, ""] if system == "redis" and result["totals"]["failovers"] else [setting]
-    assert [cause["setting"] for cause in explanation["causes"]] == expected
+    # Even if a replica had to replace the primary, the trial shows that asynchronous replication is no cause.
+    assert [cause["setting"] for cause in explanation["causes"]] == [setting]
     assert explanation["trial"].startswith("0 of ")
     assert not list(named.iterdir()) and (tmp_path / "runs/latest/fix.conf").is_file()
     kept = b"".join(path.read_bytes() for path in (tmp_path / "runs").rglob("*") if path.is_file())

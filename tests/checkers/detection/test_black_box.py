@@ -8,15 +8,12 @@ import pytest
 from checkers.durability.classification import LossStatus, ViolationKind
 from harness.scenario import scenario_file
 from tests.support.campaigns import black_box
-from tests.support.effort import size
 
 pytestmark = pytest.mark.slow
 
 PAST_FALSE_POSITIVES = sorted(Path(__file__).with_name("false_positives").iterdir())
 
-CONSECUTIVE_SEEDS = size(60, 260)
-SEEDS = sorted({*range(CONSECUTIVE_SEEDS), 107, 119, 177, 199})
-"""The further seeds are those for which a test below expects a finding. They would distort a rate."""
+SEEDS = range(260)
 
 FORBIDDEN_SEEDS = [5, 57, 107, 119, 199]
 
@@ -36,6 +33,7 @@ def compared() -> list[black_box.Comparison]:
     return [each for seed in SEEDS for each in black_box.compare(black_box.scenario(seed))]
 
 
+@pytest.mark.long
 def test_the_black_box_analysis_never_forbids_a_permitted_loss(compared):
     assert [(each.seed, each.false_positives) for each in compared if each.false_positives] == []
 
@@ -45,17 +43,20 @@ def test_the_black_box_analysis_does_not_repeat_its_past_false_positives(path):
     assert [each.false_positives for each in black_box.compare(scenario_file.load(path))] == [(), ()]
 
 
+@pytest.mark.long
 def test_the_black_box_analysis_decides_nine_of_ten_lossy_runs_if_replies_name_a_node(compared):
-    lossy = [each for each in compared if each.seed < CONSECUTIVE_SEEDS and each.named and each.losses]
-    assert len(lossy) > size(10, 40)
+    lossy = [each for each in compared if each.named and each.losses]
+    assert len(lossy) > 40
     seeds = [each.seed for each in lossy if each.is_inconclusive]
     assert len(seeds) <= len(lossy) / 10, seeds
 
 
+@pytest.mark.long
 def test_the_black_box_analysis_misses_only_losses_that_it_cannot_observe(compared):
     assert set().union(*(each.missed for each in compared)) <= INVISIBLE
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("named", [True, False])
 def test_the_black_box_analysis_finds_what_it_found_before(compared, named):
     """A change of the store, its bugs or the search gives other runs. Then renew the seeds."""

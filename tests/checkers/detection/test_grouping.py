@@ -3,7 +3,6 @@
 import pytest
 
 from tests.support.campaigns.grouping import GOAL, failed_runs, largest_group
-from tests.support.effort import sample
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +23,8 @@ GROUPS = {
 """For each bug, the number of failed runs and their key. Users keep these keys in their files."""
 
 
-@pytest.mark.parametrize("bug", sample(GROUPS, ["half-is-a-quorum", "promote-the-shortest-log"]))
+@pytest.mark.long
+@pytest.mark.parametrize("bug", GROUPS)
 def test_the_findings_of_a_bug_fall_into_its_own_group(bug, tmp_path):
     count, expected = GROUPS[bug]
     runs = failed_runs(bug, tmp_path, count)

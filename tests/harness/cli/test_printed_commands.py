@@ -95,6 +95,7 @@ def test_repeating_a_resumed_nightly_run_adds_to_the_same_history():
     assert again["since_last_run"]["previous"] == "one"
 
 
+@pytest.mark.long
 def test_the_report_of_a_shard_repeats_the_whole_plan_and_that_of_a_merge_merges():
     for number in (1, 2):
         shard = execute(
@@ -164,6 +165,7 @@ def test_the_commands_in_the_description_of_a_scenario_run_it():
     assert execute("acked run printed.yaml --backend sim")["verdict"] == "passed"
 
 
+@pytest.mark.long
 @pytest.mark.needs("machines")
 def test_a_run_on_real_processes_is_repeated_ten_times():
     run = execute("acked run calm.yaml --backend local")

@@ -136,7 +136,9 @@ def test_a_verification_counts_its_runs(lost: tuple[Path, Output]) -> None:
         "run s.yaml --seed 2",
         "run s.yaml --repeat 2",
         "verify --backend sim --mode async --scenario primary-destroyed --expect-no-loss",
-        "fuzz --bug promote-the-shortest-log --seed 1 --seeds 6 --no-shrink",
+        pytest.param(
+            "fuzz --bug promote-the-shortest-log --seed 1 --seeds 6 --no-shrink", marks=pytest.mark.long
+        ),
         "nightly plan.yaml --no-shrink",
     ],
 )

@@ -183,6 +183,7 @@ def test_a_violation_outlives_a_crash_and_a_full_disk_is_pruned(monkeypatch):
     assert links() == {f"{passed.name}/report.html", f"{directory.name}/report.html", str(failed_page)}
 
 
+@pytest.mark.long
 @pytest.mark.needs("machines", "redis-server")
 def test_a_finding_of_a_real_database_is_shrunk_with_real_runs():
     Path("s.yaml").write_text(

@@ -38,6 +38,7 @@ def _directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.long
 @pytest.mark.needs("power cuts", "sqlite3")
 @pytest.mark.parametrize("auto_da_alloc", [False, True])
 def test_the_disks_have_the_model_that_the_reports_name(auto_da_alloc: bool) -> None:

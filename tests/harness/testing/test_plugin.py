@@ -257,6 +257,7 @@ def test_the_examples_of_the_documentation_pass_on_real_processes(tmp_path: Path
     assert len(list(tmp_path.glob("kept/*-s5"))) == 2
 
 
+@pytest.mark.long
 def test_the_hypothesis_example_of_the_documentation_passes(tmp_path: Path) -> None:
     (code,) = re.findall(r"```python\n(from hypothesis.*?)```", DOCS.read_text(), re.DOTALL)
     done = run_suite(

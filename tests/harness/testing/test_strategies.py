@@ -54,7 +54,7 @@ def test_a_crashed_primary_is_replaced_if_failover_is_manual(failover: str, adde
     ] == added
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_planted_bug_is_found_and_shrunk_to_a_scenario_file(tmp_path: Path) -> None:
     fields = "mode='async', settings=dict(bug='log-not-replayed')"
     output = run_suite(tmp_path, examples=30, faults="'pause', 'stop'", fields=fields)

@@ -33,7 +33,7 @@ from tests.support import nightly_records
 from tests.support.campaigns.known_bad import NOT_SIMULATED, KnownBadResult, KnownBadRuns
 from tests.support.campaigns.known_bad_configurations import BY_SYSTEM, STORE, KnownBad
 from tests.support.command import acked
-from tests.support.effort import size
+from tests.support.effort import sample, size
 from tests.support.fakes.batch import as_kind, batch, conclude_suite, entry, with_plan
 from tests.support.fakes.fuzz_runs import outcome
 
@@ -67,7 +67,9 @@ SIMULATED = [configuration for configuration in STORE if configuration.fault_sce
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("configuration", SIMULATED, ids=lambda configuration: configuration.fault_scenario)
+@pytest.mark.parametrize(
+    "configuration", sample(SIMULATED, SIMULATED[::5]), ids=lambda configuration: configuration.fault_scenario
+)
 def test_each_known_bad_configuration_of_the_store_is_caught_in_simulation(
     tmp_path: Path, configuration: KnownBad
 ) -> None:

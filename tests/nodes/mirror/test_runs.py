@@ -32,6 +32,7 @@ def test_a_synchronous_mirror_keeps_every_commit(tmp_path: Path) -> None:
     assert "integrity" in {check["checker"] for check in run["checks"]}
 
 
+@pytest.mark.long
 def test_commits_that_the_mirror_acknowledges_alone_count_as_degraded(tmp_path: Path) -> None:
     run = make_test_case(tmp_path, "sync", "replicas-down", alone_after_ms=200)
     assert (run["verdict"], run["lost"] > 0) == ("passed", True), run

@@ -95,6 +95,7 @@ def measured(tmp_path_factory):
     return home / "nightly"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("width", [390, 1280])
 def test_the_plots_show_what_each_report_has_measured(visit, measured, width):
     page = visit(measured / "index.html", width=width, java_script_enabled=False)
@@ -117,6 +118,7 @@ def test_a_higher_rpo_is_drawn_higher_and_a_later_run_further_right(visit, many)
     assert newest["y"] < oldest["y"]
 
 
+@pytest.mark.long
 def test_the_first_screen_of_a_report_has_the_changes_and_the_verdict(visit, audit, measured):
     audit(visit(measured / "index.html"))
     page = visit(measured / "third/report.html", width=390)

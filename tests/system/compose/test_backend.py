@@ -126,7 +126,8 @@ def test_a_flush_error_reaches_the_server_and_the_verdict_says_whether_it_recove
     assert (result["faults"]["proved"], result["verdict"]) == expected
 
 
-@pytest.mark.parametrize("storage", sample(STORAGE, {"bind"}))
+@pytest.mark.long
+@pytest.mark.parametrize("storage", STORAGE)
 def test_recreating_the_containers_loses_the_data_that_is_in_no_named_volume(storage):
     write_compose(db=redis(volumes=STORAGE[storage], labels={"unset": "$ABSENT"}))
     loses = storage in ("layer", "anonymous")
@@ -202,7 +203,8 @@ def test_faults_wait_for_a_container_that_configures_the_server():
     run_scenarios(write_scenario("cut", {"power-cut": {}}, compose={**DEPLOYMENT, "nodes": ["db"]}), code=0)
 
 
-@pytest.mark.parametrize("program", sample(("redis-server", "unknown"), {"unknown"}))
+@pytest.mark.long
+@pytest.mark.parametrize("program", ["redis-server", "unknown"])
 def test_data_that_cannot_lose_power_is_inconclusive(program):
     backup = {"image": "acked-example", "command": "sleep 1d", "volumes": ["data:/backup"]}
     script = f"cp /bin/redis-server /{program}; exec /{program} --appendonly yes --requirepass $$DB_PASS"
@@ -273,6 +275,7 @@ def users_docker():
         yield lambda *arguments: docker(*arguments).stdout.strip()
 
 
+@pytest.mark.long
 def test_the_users_engine_builds_the_image_and_keeps_its_data(users_docker):
     users_docker("load", "--input", REDIS_IMAGE)
     users_docker("volume", "create", "production")
@@ -288,6 +291,7 @@ def test_the_users_engine_builds_the_image_and_keeps_its_data(users_docker):
     )
 
 
+@pytest.mark.long
 def test_the_pytest_plugin_accepts_a_deployment():
     write_compose(db=redis("no"))
     Path("test_it.py").write_text(

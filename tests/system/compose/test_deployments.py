@@ -47,20 +47,16 @@ def test_asynchronous_patroni_loses_the_writes_of_an_isolated_primary():
     assert re.search(r"pg\d acknowledged one of these writes", output)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("deployment", "variable", "scenario", "loses"),
     [
         (MARIADB, "FLUSH_LOG=1", "all-lose-power", False),
-        *(
-            pytest.param(*case, marks=pytest.mark.long)
-            for case in (
-                (MARIADB, "FLUSH_LOG=0", "all-lose-power", True),
-                (PATRONI, "FSYNC=off", "all-lose-power", True),
-                (PATRONI, "SYNCHRONOUS=true", "primary-isolated", False),
-                (REPMGR, "SYNCHRONOUS=false", "primary-isolated", True),
-                (REPMGR, "SYNCHRONOUS=true", "primary-destroyed", False),
-            )
-        ),
+        (MARIADB, "FLUSH_LOG=0", "all-lose-power", True),
+        (PATRONI, "FSYNC=off", "all-lose-power", True),
+        (PATRONI, "SYNCHRONOUS=true", "primary-isolated", False),
+        (REPMGR, "SYNCHRONOUS=false", "primary-isolated", True),
+        (REPMGR, "SYNCHRONOUS=true", "primary-destroyed", False),
     ],
 )
 def test_the_verdict_depends_on_the_setting(deployment, variable, scenario, loses, monkeypatch):
@@ -133,6 +129,7 @@ def test_clients_leave_a_galera_node_that_has_lost_its_quorum():
     assert any("stepped down" in each["text"] for each in result_of("primary-isolated")["preconditions"])
 
 
+@pytest.mark.long
 def test_without_a_manager_acked_promotes_the_most_advanced_replica():
     output = verify(
         *REDIS, *MANUAL, "--scenario=primary-isolated", "--time-limit=4", code=1, image=REDIS_IMAGE

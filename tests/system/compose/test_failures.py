@@ -108,12 +108,14 @@ def test_a_crash_inside_a_container_fails_but_the_crash_of_an_application_does_n
     assert any("the container on app" in warning for warning in state["incidents"]["warnings"])
 
 
+@pytest.mark.long
 def test_a_declared_exit_is_no_crash():
     services = {"db": exiting_once("panic: fencing this node", restart="always")}
     run_kill(services, "--intended-exit=fencing this node", code=0)
     assert "panic: fencing this node" in Path("runs/latest/logs/db/container.log").read_text()
 
 
+@pytest.mark.long
 def test_a_container_without_a_restart_policy_is_started_again():
     output = run_kill({"db": exiting_once("FATAL: not yet")}, code=0)
     assert "db returned only after Acked had started it again" in output

@@ -288,6 +288,7 @@ def run_checkpoint_then_cut(directory, library, code):
     return json.loads(acked("run", "scenario.yaml", "--json", cwd=directory, separate=True, code=code).out)
 
 
+@pytest.mark.long
 @pytest.mark.needs("PostgreSQL", "cc")
 def test_a_checkpoint_that_flushes_no_tables_fails_as_corruption(tmp_path):
     with tempfile.TemporaryDirectory() as public:  # the server's user cannot read `tmp_path`
@@ -299,6 +300,7 @@ def test_a_checkpoint_that_flushes_no_tables_fails_as_corruption(tmp_path):
     assert re.match("n1 reported corruption|amcheck found corruption on n1", summary["causes"][0]["title"])
 
 
+@pytest.mark.long
 @pytest.mark.needs("PostgreSQL")
 def test_a_complete_checkpoint_leaves_no_corruption(tmp_path):
     summary = run_checkpoint_then_cut(tmp_path, library="", code=0)

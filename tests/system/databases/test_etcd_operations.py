@@ -80,6 +80,7 @@ def run(directory, scenario):
     return json.loads((directory / "latest/results.json").read_text())
 
 
+@pytest.mark.long
 def test_a_member_that_is_restored_alone_does_not_rejoin_and_no_write_is_lost(tmp_path):
     result = run(tmp_path, ONE_MEMBER_RESTORED)
     (repair,) = result["state"]["incidents"]["repairs"]

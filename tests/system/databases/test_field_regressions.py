@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from harness.record.recording import Recording
-from tests.support.effort import sample
 
 pytestmark = pytest.mark.needs("redis-server", "power cuts", "PostgreSQL", "mariadbd")
 
@@ -23,7 +22,8 @@ CASES = (
 )
 
 
-@pytest.mark.parametrize(("case", "checker", "right"), sample(CASES, CASES[3:4]))
+@pytest.mark.long
+@pytest.mark.parametrize(("case", "checker", "right"), CASES)
 def test_a_scenario_that_once_got_a_wrong_verdict_gets_the_right_one(
     tmp_path: Path, case: str, checker: str, right: tuple[str, ...]
 ) -> None:

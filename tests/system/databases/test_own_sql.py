@@ -32,6 +32,7 @@ def check_of(result, name):
     return next(check for check in result["checks"] if check["checker"] == name)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("system", ["postgresql", "mariadb"])
 def test_the_ledger_survives_a_crash(system, tmp_path):
     result = run(write_ledger(tmp_path), system, faults=CRASH, final_power_cut=True)
@@ -60,6 +61,7 @@ def test_a_lost_transaction_is_found(tmp_path):
     assert 0 < result["lost"] < result["acknowledged"]
 
 
+@pytest.mark.long
 def test_an_invariant_that_becomes_too_slow_is_inconclusive(tmp_path):
     slow = "  slow: SELECT 1 FROM payments WHERE CASE WHEN id = 3 THEN pg_sleep(600) IS NULL END\n"
     path = write_ledger(tmp_path, "invariants:\n", f"invariants:\n{slow}")

@@ -22,12 +22,14 @@ def run(directory, system, code):
     return acked("run", FIELD / "unreplayed-wal.yaml", *options, code=code, timeout_s=600).json
 
 
+@pytest.mark.long
 def test_a_correct_standby_keeps_its_offset_and_its_unreplayed_writes(tmp_path):
     result = run(tmp_path, "PausingSystem", code=0)
     (retention,) = (check for check in result["checks"] if check["checker"] == "retention")
     assert (retention["applies"], result["failovers"]) == (True, 1)
 
 
+@pytest.mark.long
 def test_a_promotion_that_discards_flushed_wal_fails_in_async(tmp_path):
     result = run(tmp_path, "DiscardingSystem", code=1)
     (violation,) = (cause for cause in result["causes"] if cause["verdict"] == "failed")

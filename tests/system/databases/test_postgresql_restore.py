@@ -64,6 +64,7 @@ def test_a_restore_by_an_operation_reports_its_rpo_instead_of_a_permitted_loss(t
     assert restored_segments(tmp_path)
 
 
+@pytest.mark.long
 def test_the_ledger_is_restored_across_a_failover_although_the_old_primary_stopped_archiving(tmp_path):
     steps = [WRITES, BACKUP, WRITES, *FAILOVER, {"sleep": 3}, *RESTORE]
     workload = write_ledger(tmp_path).name

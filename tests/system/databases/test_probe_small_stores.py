@@ -63,9 +63,8 @@ DESIGNS = ("append", "delay", "timer", "dsync", "preallocated", "concurrent", "t
 GROUP_COMMITS = [(design, where) for design in DESIGNS for where in ("primary", "replicas", "nowhere")]
 
 
-@pytest.mark.parametrize(
-    ("design", "where"), sample(GROUP_COMMITS, [("append", "replicas"), ("concurrent", "nowhere")])
-)
+@pytest.mark.long
+@pytest.mark.parametrize(("design", "where"), GROUP_COMMITS)
 def test_a_write_must_not_be_acknowledged_by_a_flush_that_began_before_it(tmp_path, design, where):
     mode, nodes = ("sync", 2) if where == "replicas" else ("async", 1)
     verdict, copies = probe(tmp_path, f"group:{design}:{where}", mode, nodes, stalls=10)

@@ -112,6 +112,7 @@ def test_each_commented_setting_is_read(server):
     )
 
 
+@pytest.mark.long
 def test_a_seeded_sample_of_the_commented_settings_starts(server):
     settings = all_settings(server)
     random.Random(SEED).shuffle(settings)

@@ -18,6 +18,7 @@ TRACK_RECORD = (sys.executable, "-m", "tests.support.campaigns.track_record")
 SAMPLE = ("02a-*", "07a-*", "10a-*", "20a-*")
 
 
+@pytest.mark.long
 def test_the_short_track_record_gives_the_documented_results_and_a_resume_repeats_nothing(
     tmp_path: Path,
 ) -> None:

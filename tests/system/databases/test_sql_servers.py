@@ -224,6 +224,7 @@ async def mariadb_strands_a_replica(cluster, unexpected_exits):
     assert not unexpected_exits
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("steps", [postgresql_strands_a_replica, mariadb_strands_a_replica])
 def test_a_replica_is_rebuilt_if_the_log_that_it_needs_is_gone(steps, tmp_path):
     on_cluster(steps, tmp_path, machines=2, timeout_s=400)

@@ -28,6 +28,7 @@ def _file(tmp_path, monkeypatch):
     Path("pg.conf").write_text("synchronous_standby_names = 'ANY 1 (*)'\nsynchronous_commit = local\n")
 
 
+@pytest.mark.long
 def test_a_nightly_run_fails_unless_the_plan_states_async():
     Path("plan.yaml").write_text(PLAN)
     code, out, err = acked("nightly", "plan.yaml", "--json", separate=True)

@@ -16,8 +16,8 @@ import pytest
 ROOT = Path(__file__).parents[3]
 
 PAGES = {
-    "README.md": [pytest.mark.long, pytest.mark.needs("disk faults", "PostgreSQL")],
-    "docs/tutorials/first-run.md": [pytest.mark.long],
+    "README.md": [pytest.mark.needs("disk faults", "PostgreSQL")],
+    "docs/tutorials/first-run.md": [],
     "docs/tutorials/first-adapter.md": [pytest.mark.needs("redis-server")],
 }
 
@@ -79,6 +79,7 @@ def replace_methods(adapter: Path, block: str) -> None:
     assert not methods
 
 
+@pytest.mark.long
 @pytest.mark.needs("machines")
 @pytest.mark.parametrize("page", [pytest.param(page, marks=marks) for page, marks in PAGES.items()])
 def test_a_reader_who_follows_the_page_gets_what_it_says(page: str, tmp_path: Path) -> None:

@@ -34,6 +34,7 @@ def test_etcd_loses_writes_unless_an_option_removes_a_condition(option: str, tmp
     check("etcd_loss.py", option, tmp_path, lost=0 if option else 50)
 
 
+@pytest.mark.long
 @pytest.mark.needs("disk faults", "PostgreSQL")
 @pytest.mark.parametrize(
     ("option", "lost", "of"),

@@ -10,8 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.effort import sample
-
 DOCS = Path(__file__).parents[3] / "docs"
 PAGE = (DOCS / "how-to/test-a-raft-server.md").read_text()
 COMMANDS, *EXCERPTS = re.findall(r"```\w+\n(.*?)```", PAGE, re.DOTALL)
@@ -60,8 +58,9 @@ PARTIAL_WRITE_BUGS = {
 """The server ignores the count that a write returns, or does not remove a torn record when it starts."""
 
 
+@pytest.mark.long
 @pytest.mark.needs("power cuts", "disk faults")
-@pytest.mark.parametrize("kind", sample(PARTIAL_WRITE_BUGS, {"short"}))
+@pytest.mark.parametrize("kind", PARTIAL_WRITE_BUGS)
 def test_a_server_that_mishandles_a_partial_write_loses_writes(tmp_path: Path, kind: str) -> None:
     example = shutil.copytree(DOCS / "examples/raft", tmp_path / "raft")
     server = example / "server.py"

@@ -44,7 +44,7 @@ def install(environment, *arguments, cwd):
     return (environment / "bin/acked",)
 
 
-@pytest.fixture(scope="module", params=["wheel", "git"])
+@pytest.fixture(scope="module", params=["wheel", pytest.param("git", marks=pytest.mark.long)])
 def installed(request, tmp_path_factory):
     """The command of an installation, and the wheel or the repository from which it came."""
     place = tmp_path_factory.mktemp(request.param)

@@ -49,16 +49,13 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return home
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("install", "uninstall"),
     [
         ("pipx install .", "pipx uninstall acked"),
         # Without this option, root would write bytecode files that the user cannot delete.
-        pytest.param(
-            "uv tool install --compile-bytecode '.[databases]'",
-            "uv tool uninstall acked",
-            marks=pytest.mark.long,
-        ),
+        ("uv tool install --compile-bytecode '.[databases]'", "uv tool uninstall acked"),
     ],
     ids=["pipx", "uv"],
 )

@@ -366,6 +366,7 @@ async def cleaned(local: LocalCluster) -> None:
     assert (done.code, "10.77.0.1:22 cannot be reached" in done.out) == (3, True), done
 
 
+@pytest.mark.long
 def test_a_host_can_be_cleaned_whatever_became_of_its_run(tmp_path: Path) -> None:
     on_cluster(cleaned, tmp_path, machines=1)
 

@@ -84,6 +84,7 @@ async def side_by_side(local: LocalCluster) -> None:
     assert all(f"anywhere-{backend}/report.html" in page for backend in backends)
 
 
+@pytest.mark.long
 def test_one_scenario_runs_on_three_backends_side_by_side(tmp_path: Path) -> None:
     on_cluster(side_by_side, tmp_path, machines=3, timeout_s=400)
 

@@ -138,7 +138,9 @@ def test_all_reports_give_the_cause_the_fix_and_one_entry_for_several_keys(capsy
     "command",
     [
         "verify --backend sim --mode async --scenario primary-destroyed --expect-no-loss",
-        "fuzz --bug ack-before-replica-flush --seed 1 --seeds 10 --no-shrink",
+        pytest.param(
+            "fuzz --bug ack-before-replica-flush --seed 1 --seeds 10 --no-shrink", marks=pytest.mark.long
+        ),
     ],
 )
 def test_the_offered_entries_can_be_copied_and_the_findings_stay_visible(tmp_path, command):

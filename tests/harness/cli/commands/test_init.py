@@ -42,7 +42,7 @@ def test_the_plan_tests_the_users_own_file_also_after_the_project_has_moved(name
     assert len(cases) > 2 * len(every_night)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("system", "command"),
     [

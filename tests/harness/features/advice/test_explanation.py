@@ -225,7 +225,7 @@ def test_a_fix_also_removes_the_causes_that_the_first_one_hides(tmp_path, fault_
     assert "\nrpl_semi_sync" not in result.configuration.snippet.text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("system", ["postgresql", "patroni", "mysql"])
 def test_no_fix_makes_a_single_node_wait_for_a_replica(tmp_path, system):
     config = file_with(sync_binlog="0") if system == "mysql" else file_with(fsync="off")
@@ -236,7 +236,7 @@ def test_no_fix_makes_a_single_node_wait_for_a_replica(tmp_path, system):
     )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("system", ["postgresql", "patroni", "mysql", "mariadb", "redis"])
 @pytest.mark.parametrize("outcome", [PASSED, LOST])
 def test_the_output_for_a_single_node_does_not_mention_replication(tmp_path, capsys, system, outcome):

@@ -179,6 +179,7 @@ def test_the_disk_log_shows_that_postgresql_had_flushed_the_writes_that_a_failov
     assert not (tmp_path / "run/replays").exists()
 
 
+@pytest.mark.long
 @pytest.mark.needs("PostgreSQL", "cc")
 def test_a_failover_does_not_permit_the_loss_of_writes_that_postgresql_had_not_flushed(
     tmp_path: Path,

@@ -158,6 +158,7 @@ def test_the_system_check_finds_a_synchronous_driver(tmp_path: Path) -> None:
     assert done.code == 1 and re.search(r"wrong +cancel .* blocks the event loop", done.out), done
 
 
+@pytest.mark.long
 @pytest.mark.needs("machines")
 @pytest.mark.parametrize("command", [(), ("system", "check", SYSTEM)], ids=["run", "check"])
 def test_the_driver_in_a_thread_from_the_manual_passes(tmp_path: Path, command: tuple[str, ...]) -> None:

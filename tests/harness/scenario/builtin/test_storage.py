@@ -213,7 +213,7 @@ def simulate_test_case(directory: Path, name: str, **settings: Any) -> RunResult
     )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_disk_stays_full_until_a_write_to_the_preallocated_log_needs_space(tmp_path: Path) -> None:
     result = simulate_test_case(tmp_path, "disk-fills", bug="short-write-acknowledged", segment_kb=64)
     assert result.verdict is Verdict.FAILED, result.headline

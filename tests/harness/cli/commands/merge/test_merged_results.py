@@ -34,6 +34,7 @@ pytestmark = pytest.mark.slow
 SCHEMAS = Path(__file__).parents[5] / "docs/schemas"
 
 
+@pytest.mark.long
 def test_four_shards_of_the_simulated_matrix_give_the_result_of_one_machine():
     """The quick variant has known-bad configurations, a probe, and a comparison of modes."""
     scenarios = ("--scenario", "primary-destroyed", "--scenario", "probe")

@@ -185,6 +185,8 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
         self._paddings = 0
         self._admitted: dict[str, Sequence[str]] = {}
         """For each node that was added and has not started since, the members of its cluster."""
+        self._leaving: set[str] = set()
+        """The nodes that may have been removed, and have not started since."""
         self._epochs = file_backups.Epochs()
         self._restores = dict.fromkeys(config.nodes, 0)
         """The number in the token with which each node was last restored."""
@@ -210,6 +212,7 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
         if not is_admitted and not await machine.exists(f"{_data_directory(machine)}/member/wal"):
             await self._readmit(machine.name, "its log was missing")
         members = self._admitted.pop(machine.name, self.config.nodes)
+        self._leaving.discard(machine.name)
         flags = {
             **self._identity(machine, members),
             "listen-client-urls": _url(machine, self.ports["client"]),
@@ -230,7 +233,7 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
         self._formed = True
 
     async def status(self, node: str) -> api.NodeStatus:
-        answer = await self._ask(node, "maintenance/status")
+        answer = await self._ask_status(node)
         if answer.get("leader") is None:
             role = api.Role.UNKNOWN
         elif answer["leader"] == answer["header"]["member_id"]:
@@ -245,7 +248,7 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
         )
 
     async def version(self, node: str) -> str:
-        return str((await self._ask(node, "maintenance/status"))["version"])
+        return str((await self._ask_status(node))["version"])
 
     async def inspect(self, node: str) -> api.Inspection:
         """Compare a member's revision and the hash of its keys with those of its peers."""
@@ -276,13 +279,21 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
 
     async def promote(self, node: str, *, force: bool = False) -> None:
         """Ask the leader to transfer leadership to `node`. `force` has no effect."""
-        member = (await self._ask(node, "maintenance/status"))["header"]["member_id"]
+        member = (await self._ask_status(node))["header"]["member_id"]
         await self._ask(await self._leader(), "maintenance/transfer-leadership", targetID=member)
 
     switch_over = promote
 
     async def remove_member(self, node: str) -> str:
         """Remove a member through another one. If its server learns of the removal, it exits by itself."""
+        self._leaving.add(node)
+        try:
+            return await self._remove(node)
+        except api.OperationFailed:
+            self._leaving.discard(node)
+            raise
+
+    async def _remove(self, node: str) -> str:
         try:
             through = await self._current_peer(node)
             members = self._by_node(await self._ask(through, "cluster/member/list"))
@@ -353,7 +364,7 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
 
     async def compact(self, node: str) -> str:
         """Make all members discard the revisions before the current one of `node`."""
-        revision = _revision(await self._ask(node, "maintenance/status"))
+        revision = _revision(await self._ask_status(node))
         await self._ask(node, "kv/compaction", revision=revision)
         return f"confirmed the compaction at revision {revision}"
 
@@ -488,8 +499,8 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
         """Return a member's applied index and its revision at that index. Raises NodeError if it is applying."""
         # A status is not atomic: etcd reads the revision before the indexes. The second revision is therefore
         # read after the first applied index, and before the second commit index (`raftIndex`).
-        first = await self._ask(node, "maintenance/status")
-        second = await self._ask(node, "maintenance/status")
+        first = await self._ask_status(node)
+        second = await self._ask_status(node)
         index = int(first.get("raftAppliedIndex", 0))
         if not index or index != int(second.get("raftIndex", 0)):
             raise api.NodeError(f"{node} is still applying its log")
@@ -505,6 +516,12 @@ class EtcdSystem(SystemWithBuild, api.ManualFailover, api.Switchover, api.Backup
         ):
             answer: dict[str, Any] = await response.json(content_type=None)
         return answer
+
+    async def _ask_status(self, node: str) -> dict[str, Any]:
+        # This request crashes a member that has applied its own removal: etcd-io/etcd#21966.
+        if node in self._leaving:
+            raise api.NodeError(f"{node}: Acked does not ask a member for its status during its removal")
+        return await self._ask(node, "maintenance/status")
 
     async def _ask(self, node: str, method: str, **request: Any) -> dict[str, Any]:
         return await _call(self.machines[node], self.ports["client"], method, **request)

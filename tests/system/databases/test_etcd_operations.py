@@ -1,5 +1,7 @@
 """Restores and changes of members on real servers of etcd, with the built-in adapter and with one in YAML."""
 
+import asyncio
+import contextlib
 import json
 import os
 import shutil
@@ -9,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from harness import plugins
-from harness.api import Mode, OperationFailed, System, SystemConfig, together
+from harness.api import Mode, NodeError, OperationFailed, System, SystemConfig, together
 from harness.api.system import set_up
+from harness.tasks import polls
 from nodes.systems import file_backups
 from tests.support.backends.local_cluster import on_cluster
 from tests.support.backends.ssh_lab import Lab
@@ -98,6 +101,35 @@ def test_a_member_is_removed_and_added_without_a_repair_or_an_unexpected_exit(tm
     assert addition["injected"][0]["what"].endswith("the members are n1, n2, n3")
     assert not result["state"]["incidents"]["repairs"]
     assert not result["state"]["incidents"]["unexpected_exits"]
+
+
+async def remove_leader_during_status_requests(cluster):
+    config = SystemConfig(mode=Mode.QUORUM, nodes=tuple(cluster.machines), settings={}, seed=0)
+    system = plugins.load(System, "etcd")(config)
+    await set_up(system, cluster)
+    await together(map(system.start, cluster.machines.values()))
+    await system.form()
+    (server,) = cluster.machines["n1"].supervised().values()
+    exit_status = asyncio.ensure_future(server.wait())
+
+    async def ask_until_the_exit():
+        while not exit_status.done():
+            with contextlib.suppress(NodeError):
+                await system.status("n1")
+            await asyncio.sleep(0.001)
+
+    async def remove():
+        async for _ in polls(every_s=0.25):  # etcd refuses until the members have been connected for 5 s
+            with contextlib.suppress(OperationFailed):
+                await system.remove_member("n1")
+                return
+
+    await together((ask_until_the_exit(), remove()))
+    assert exit_status.result() == 0
+
+
+def test_requests_for_the_status_do_not_crash_a_member_during_its_removal(tmp_path):
+    on_cluster(remove_leader_during_status_requests, tmp_path, machines=3)
 
 
 async def restore_damaged_snapshot(cluster):

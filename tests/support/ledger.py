@@ -15,5 +15,5 @@ def write_ledger(directory: Path, old: str = "", new: str = "") -> Path:
 
 
 def write_split_ledger(directory: Path, sleep: str) -> Path:
-    """Save a ledger with two transactions. The function `sleep` keeps most clients between the two."""
-    return write_ledger(directory, "  UPDATE", f"  COMMIT;\n  SELECT {sleep}(0.1);\n  UPDATE")
+    """Save a ledger with two transactions. The SQL expression `sleep` keeps the clients between the two."""
+    return write_ledger(directory, "  UPDATE", f"  COMMIT;\n  SELECT {sleep};\n  UPDATE")

@@ -67,7 +67,7 @@ def test_the_verdict_depends_on_the_setting(deployment, variable, scenario, lose
 
 @pytest.mark.long
 def test_a_power_cut_separates_the_transactions_of_a_split_ledger(tmp_path):
-    workload = write_split_ledger(tmp_path, "sleep")
+    workload = write_split_ledger(tmp_path, "sleep(0.1)")
     output = verify(*MARIADB, "--scenario=all-lose-power", f"--set=workload={workload}", code=1)
     assert "the invariant 'balances-match-payments' is violated on db" in output
 

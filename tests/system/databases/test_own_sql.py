@@ -46,7 +46,9 @@ def test_the_ledger_survives_a_crash(system, tmp_path):
 )
 @pytest.mark.parametrize(("faults", "verdict"), [([], "passed"), (CRASH, "failed")])
 def test_a_split_ledger_fails_only_after_a_crash(system, sleep, faults, verdict, tmp_path):
-    result = run(write_split_ledger(tmp_path, sleep), system, faults=faults, operation_timeout_s=30)
+    # With equal pauses, the clients can move in step, and the crash can miss them all. A long pause spans it.
+    workload = write_split_ledger(tmp_path, f"{sleep}(CASE WHEN :number % 8 = 0 THEN 4 ELSE 0.1 END)")
+    result = run(workload, system, faults=faults, operation_timeout_s=30)
     assert result["verdict"] == check_of(result, "integrity")["verdict"] == verdict, result
     assert result["lost"] == 0
     assert acked("check", "runs/latest", "--trust", "--json", cwd=tmp_path).json["verdict"] == verdict

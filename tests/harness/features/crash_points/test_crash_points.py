@@ -17,7 +17,9 @@ from msgspec.structs import replace
 from harness.analysis.run_analysis import unchecked_result
 from harness.api import Mode, NodeStatus, Role, contract_for
 from harness.api.capabilities import CrashPoint, Moment, Point
+from harness.api.conditions import Condition, ConditionKind
 from harness.api.run_state import Postmortem, RunState
+from harness.api.steps import Wait
 from harness.features.crash_points import search as crash_points
 from harness.features.crash_points.coverage import of_crash_points
 from harness.features.crash_points.planner import Planner, share_of
@@ -369,10 +371,12 @@ def test_without_a_tracer_the_search_is_unsupported(tmp_path: Path) -> None:
 
 @pytest.mark.needs("power cuts")
 def test_a_snapshot_that_is_renamed_before_its_flush_is_found(tmp_path: Path) -> None:
-    # The plan does not name the scenario, so this is the single run of the default matrix.
+    # The plan does not name the scenario, so this is based on the single run of the default matrix.
     (planned,) = Verification(matrix.Plan(modes=(Mode.QUORUM,), fault_scenarios=("crash-points",))).runs
     path = tmp_path / "search.yaml"
-    path.write_text(scenario_file.dump(planned.scenario))
+    # The scenario's own steps have a power cut, which can find the bug by chance before the search starts.
+    steps = (Wait(Condition(ConditionKind.CHECKPOINTED), within_s=60),)
+    path.write_text(scenario_file.dump(replace(planned.scenario, steps=steps)))
     changes = ("settings.bug=snapshot-renamed-before-flush", "crash_points_s=600", "recovery_s=4")
     results = tmp_path / "runs"
     argv = [sys.executable, "-m", "harness", "verify", str(path), "--json", "--results", str(results)]

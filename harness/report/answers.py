@@ -212,6 +212,8 @@ def _describe_losses(result: BatchResult) -> str:
     else:
         sentence = f"Of {writes}, {totals.lost:,} {'was' if totals.lost == 1 else 'were'} lost"
     if totals.lost == totals.permitted and not any(case.only_unexpected for case in result.test_cases):
+        if any(mode.lost and mode.state is TestCaseState.FAILING for mode in result.comparison.modes):
+            return f"{sentence}, but these losses are not the violation."
         if totals.assumed:
             guarantees = "their guarantees" if len(modes) > 1 else "its guarantee"
             return f"{sentence}, which is consistent with {guarantees}."

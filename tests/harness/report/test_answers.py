@@ -100,6 +100,12 @@ def reports(result):
             "Of 400 acknowledged writes, async and sync lost 9 (7 permitted, 2 forbidden).",
         ),
         (
+            {"verdict": Verdict.FAILED, "lost": 2, "permitted": 2},
+            {},
+            "The mode sync broke its guarantee in 1 of 4 test cases, but async kept its guarantee. "
+            "Of 400 acknowledged writes, async and sync lost 9, but these losses are not the violation.",
+        ),
+        (
             {"verdict": Verdict.FAILED},
             {"finished": False},
             f"The mode sync broke its guarantee in 1 of 4 test cases. {PERMITTED}",

@@ -14,6 +14,7 @@ from harness.api.machine import MACHINE, UnexpectedExit
 from harness.api.progress import StatusSample
 from harness.api.server_failures import CONTAINER, Absence, AbsenceKind, crash_loops
 from harness.api.system import Repair
+from harness.record.result import RunResult
 from harness.verdict import Verdict
 from nodes.backends.exit_reasons import find_exit_reason
 from tests.support.checkers.recorded_runs import NODES, STOPPED, Script, ms
@@ -66,6 +67,13 @@ def test_a_crash_is_tolerated_only_after_a_fault_of_its_own_disk_or_clock(fault,
     script = after()
     script.injection(fault, node, at=at_ms, until=at_ms + 100)
     assert outcome(script, SEGFAULT) == expected
+
+
+def test_the_headline_of_a_pass_counts_a_tolerated_crash():
+    run = after("disk-full").run("n1", unexpected_exits=(SEGFAULT,), first_primary="n1")
+    checks = (check_servers(run, acknowledged=2),)
+    result = RunResult(name="a", mode="quorum", seed=1, verdict=Verdict.PASSED, checks=checks)
+    assert result.headline.endswith("; a server crashed 1 time after a fault that may stop it")
 
 
 def test_an_orderly_exit_after_a_disk_error_is_no_finding():

@@ -18,7 +18,7 @@ treats those without a result as first attempts, and the others as their retries
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -37,19 +37,33 @@ _LOG_LIMIT_FACTOR = 4
 
 
 class Retries:
-    """Executes runs and retries them where appropriate. `note` is called with a message for each retry."""
+    """Executes runs and retries them where appropriate.
 
-    def __init__(self, executor: Attempts, budget: Budget, note: Callable[[str], None]) -> None:
+    `note` is called with a message for each retry. `clear_host` waits at most the given number of seconds for
+    the other runs to end, and lets none start until the calling task has ended.
+    """
+
+    def __init__(
+        self,
+        executor: Attempts,
+        budget: Budget,
+        note: Callable[[str], None],
+        clear_host: Callable[[float], Awaitable[None]],
+    ) -> None:
         self._executor = executor
         self._budget = budget
         self._note = note
+        self._clear_host = clear_host
         self.interrupted = asyncio.Event()
         """Setting this interrupts the attempts in progress and prevents retries. It does not affect shrinking."""
 
     async def make(self, planned: PlannedRun, directory: Path) -> JournalEntry:
-        """Execute a run, and retry it at once if appropriate. Other runs continue meanwhile."""
+        """Execute a run, and retry it if appropriate."""
         entry = await self._attempt(planned, directory)
         first = first_attempt(entry)
+        if first and first.starved:  # under the same load, the retry would probably end in the same way
+            spare_s = max(0.0, self._budget.left_s - entry.seconds)
+            await self._clear_host(min(entry.seconds, spare_s))
         is_stopping = self.interrupted.is_set() or self._executor.interrupts.stop.is_set()
         if first is None or is_stopping or self._budget.left_s <= 0:
             return entry

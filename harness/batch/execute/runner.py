@@ -101,7 +101,7 @@ class Runner:
         before = batch_directory.read(directory)
         self._budget = Budget(record, settings.shrink)
         self._journal = Journal(before, record, self._budget)
-        self._retries = Retries(executor, self._budget, watcher.note)
+        self._retries = Retries(executor, self._budget, watcher.note, self._clear_host)
         self._setup_errors = SetupErrors()
         self._findings = ShrinkQueue(before, settings.shrunk, only_rounds=settings.shrinks_only_rounds)
         self._recorded_keys: set[tuple[str, str]] = set()
@@ -114,8 +114,8 @@ class Runner:
         """Whether `fail_fast` has taken effect."""
         self._tasks: dict[asyncio.Task[None], Scenario] = {}
         """The tasks in progress, each with its scenario."""
-        self._alone: asyncio.Task[None] | None = None
-        """The task of the latest run, if no other may start before it has ended."""
+        self._alone: set[asyncio.Task[None] | None] = set()
+        """The tasks that must end before another may start."""
         self._candidates: list[Scenario] = []
         """The scenarios that the shrinking tasks are running in addition to one each."""
         self._simulated_seeds: set[asyncio.Task[None] | None] = set()
@@ -131,6 +131,7 @@ class Runner:
                 )
                 for task in done:
                     del self._tasks[task]
+                    self._alone.discard(task)
                     try:
                         task.result()
                     except (AckedError, OSError) as error:  # let the other runs finish and heal their faults
@@ -177,7 +178,8 @@ class Runner:
                 self._next = None
                 task = asyncio.create_task(self._run(planned))
                 self._tasks[task] = planned.scenario
-                self._alone = task if planned.alone else None
+                if planned.alone:
+                    self._alone.add(task)
             else:
                 return
             jobs.started()
@@ -187,9 +189,15 @@ class Runner:
         return not needs_no_cluster and self._setup_errors.is_broken(planned.scenario)
 
     def _has_room(self) -> bool:
-        if self._alone in self._tasks:
+        if self._alone:
             return False
         return self._settings.jobs.has_room([*self._tasks.values(), *self._candidates])
+
+    async def _clear_host(self, within_s: float) -> None:
+        """Let no task start before the current one has ended, and wait a limited time for the other tasks."""
+        self._alone.add(asyncio.current_task())
+        if others := [task for task in self._tasks if task not in self._alone]:
+            await asyncio.wait(others, timeout=within_s)
 
     @contextlib.contextmanager
     def _room_for(self, candidates: Sequence[Scenario]) -> Iterator[Sequence[Scenario]]:

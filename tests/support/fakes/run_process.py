@@ -68,7 +68,16 @@ if __name__ == "__main__":
     match BEHAVIOUR:
         case "starved-once" | "starved-crash" if DIRECTORY.name.endswith("-again"):
             write(Verdict.PASSED)
-        case "starved-once" | "starved-always" | "doubtful":
+        case "starved-beside-another" if DIRECTORY.name.endswith("-again"):
+            while not (DIRECTORY.parent / "passed-after-a-retry/results.json").exists():
+                time.sleep(0.01)
+            time.sleep(1)  # the runner now has room for another run
+            write(Verdict.PASSED)
+        case "passed-after-a-retry":
+            while not any(DIRECTORY.parent.glob("*-again")):
+                time.sleep(0.01)
+            write(Verdict.PASSED)
+        case "starved-once" | "starved-always" | "starved-beside-another" | "doubtful":
             write(Verdict.INCONCLUSIVE)
             sys.exit(2)
         case "starved-crash":

@@ -58,6 +58,15 @@ def test_a_run_that_must_be_alone_overlaps_with_no_other(tmp_path: Path) -> None
     assert watcher.begun == {"slow-passed": set(), "passed": set(), "failed": set(), "crash": {"failed"}}
 
 
+def test_no_run_starts_during_the_retry_of_a_run_that_lacked_cpu_time(tmp_path: Path) -> None:
+    watcher = Watched()
+    result = work(
+        tmp_path, "starved-beside-another", "passed-after-a-retry", "passed", jobs=2, watcher=watcher
+    )
+    assert states(result)["starved-beside-another"] == "flaky"
+    assert watcher.begun["passed"] == set()
+
+
 def test_a_run_that_crashes_is_an_error_with_its_last_output(tmp_path: Path) -> None:
     crashed, killed, passed = errors(tmp_path, "crash", "killed", "passed")
     assert crashed.startswith("exit status 1, no results: ")

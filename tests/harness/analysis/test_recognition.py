@@ -462,6 +462,20 @@ def test_galera_fails_to_connect_for_a_known_reason_only_if_it_met_its_own_addre
     assert (name == "galera-own-address-from-a-peer") is matches
 
 
+@pytest.mark.parametrize(
+    ("cause", "name"), [(OUTAGE, "mysql-replica-ahead-after-a-failed-flush"), (LOSS, None)]
+)
+def test_a_replica_that_is_ahead_of_a_rebooted_mysql_explains_only_an_outage(tmp_path, cause, name):
+    events = (
+        FLUSH,
+        "n1 [ERROR] [MY-011072] [Server] Message: An error occurred during sync stage of the commit.",
+        CUT,
+        "n2 [ERROR] [MY-010584] [Repl] Can't find record in 'acked_lists'; Error_code: MY-001032",
+    )
+    settings = known_issues.signatures()["mysql-replica-ahead-after-a-failed-flush"].settings
+    assert recognize(tmp_path, events, cause, "mysql", settings) == name
+
+
 @pytest.mark.parametrize(("cause", "name"), [(OUTAGE, "mysql-relay-log-missing"), (LOSS, None)])
 def test_a_relay_log_that_mysql_cannot_find_explains_only_an_outage(tmp_path, cause, name):
     events = (

@@ -62,7 +62,7 @@ mysql-log-trusted-after-a-failed-flush:
   fix: After a disk error, power-cycle the machine before MySQL starts again, instead of restarting only the process.
     `acked run 13i-mysql-rebooted-after-a-failed-flush` tests this.
 
-mysql-replica-ahead-after-a-failed-flush:
+13j-mysql-replica-ahead-after-a-failed-flush:
   systems: [mysql]
   seen_in: MySQL 9.6.0
   settings: {sync_binlog: "1", innodb_flush_log_at_trx_commit: "1", sync_relay_log: "1",
@@ -71,7 +71,7 @@ mysql-replica-ahead-after-a-failed-flush:
     - faults: [flush-error]
     - log: error occurred during sync stage
     - faults: [power-cut]
-    - {log: "Error_code: MY-001032", node: second}
+    - {log: "Replica has more GTIDs than the source has|Error_code: MY-001032", node: second}
   outage: true
   cause: After a failed flush of its binary log and a power cut, the primary lacked transactions that a replica had
     received, and that replica stopped replicating.

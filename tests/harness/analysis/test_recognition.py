@@ -463,7 +463,7 @@ def test_galera_fails_to_connect_for_a_known_reason_only_if_it_met_its_own_addre
 
 
 @pytest.mark.parametrize(
-    ("cause", "name"), [(OUTAGE, "mysql-replica-ahead-after-a-failed-flush"), (LOSS, None)]
+    ("cause", "name"), [(OUTAGE, "13j-mysql-replica-ahead-after-a-failed-flush"), (LOSS, None)]
 )
 def test_a_replica_that_is_ahead_of_a_rebooted_mysql_explains_only_an_outage(tmp_path, cause, name):
     events = (
@@ -472,7 +472,7 @@ def test_a_replica_that_is_ahead_of_a_rebooted_mysql_explains_only_an_outage(tmp
         CUT,
         "n2 [ERROR] [MY-010584] [Repl] Can't find record in 'acked_lists'; Error_code: MY-001032",
     )
-    settings = known_issues.signatures()["mysql-replica-ahead-after-a-failed-flush"].settings
+    settings = known_issues.signatures()["13j-mysql-replica-ahead-after-a-failed-flush"].settings
     assert recognize(tmp_path, events, cause, "mysql", settings) == name
 
 

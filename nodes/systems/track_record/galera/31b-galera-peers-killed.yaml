@@ -12,8 +12,9 @@ steps:
   - {kill: {}, target: n2, as: first}
   - sleep: 2
   - {wait: next-write, within_s: 30, else: continue}
-  # A kill would lose the writes that n3 has not applied yet, so n3 is isolated first.
-  - {partition: {shape: isolated}, target: n3, as: isolation}
+  # A kill would lose the writes that n3 has not applied yet, so n3 is isolated first. The clients pause for
+  # that, because a node that is cut off may never apply the last write that it has received.
+  - {partition: {shape: isolated}, target: n3, as: isolation, quiet: true}
   - sleep: 9
   - {kill: {}, target: n3, as: second}
   - sleep: 1

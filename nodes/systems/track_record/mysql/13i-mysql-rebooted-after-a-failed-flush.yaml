@@ -1,9 +1,11 @@
-# The machine is power-cycled after the failed flush, before MySQL starts again.
+# The machine is power-cycled after the failed flush, before MySQL starts again. There is no replica, because it
+# could meet the known issue 13j.
 name: 13i-mysql-rebooted-after-a-failed-flush
 system: mysql
-mode: semi_sync
+mode: async
 settings: {version: "9.6.0"}
-nodes: 2
+nodes: 1
+guarantee: no acknowledged write is lost
 ready_s: 180
 recovery_s: 90
 workload: {name: append, clients: 16}

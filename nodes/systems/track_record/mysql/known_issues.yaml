@@ -76,12 +76,23 @@
   checker: liveness
 
 13i-mysql-rebooted-after-a-failed-flush:
-  setting: semi-sync, all logs flushed
-  fault: a flush fails on the primary, which is power-cycled before the server restarts, and later loses power
+  setting: one server, all logs flushed
+  fault: a flush fails, and the machine is power-cycled before the server restarts; later it loses power
   documented: With innodb_flush_log_at_trx_commit=1 a crash loses no committed transaction.
   source: https://dev.mysql.com/doc/refman/8.4/en/innodb-parameters.html#sysvar_innodb_flush_log_at_trx_commit
   verdict: passed
   loses: false
+
+13j-mysql-replica-ahead-after-a-failed-flush:
+  setting: semi-sync, all logs flushed
+  fault: a flush of the primary's binary log fails, and the machine is power-cycled before the server restarts
+  shows: 13j-mysql-replica-ahead-after-a-failed-flush
+  source: https://dev.mysql.com/doc/refman/8.4/en/replication-options-binary-log.html#sysvar_sync_binlog
+  verdict: failed
+  checker: liveness
+  tries: 3
+  new: true
+  open: It needs a flush of the binary log to fail, and was reproduced in N runs.
 
 25a-mysql-repeatable-read:
   setting: repeatable read (the default), checked against the model repeatable-read (Adya's PL-2.99)

@@ -22,7 +22,7 @@
   source: https://github.com/nats-io/nats-server/issues/7549
   verdict: failed
   loses: true
-  tries: 3
+  tries: 6
 
 17d-nats-damaged-snapshot:
   setting: R3, sync_interval always

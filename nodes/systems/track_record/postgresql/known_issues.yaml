@@ -179,6 +179,7 @@
   verdict: failed
   loses: false
   checker: dirty-read
+  tries: 3
 
 08g-postgresql-patroni-paused-leader:
   setting: Patroni, synchronous_mode_strict, no watchdog

@@ -92,7 +92,7 @@
   checker: liveness
   tries: 3
   new: true
-  open: It needs a flush of the binary log to fail, and was reproduced in N runs.
+  open: It was reproduced in 2 of 9 runs, both on a busy host.
 
 25a-mysql-repeatable-read:
   setting: repeatable read (the default), checked against the model repeatable-read (Adya's PL-2.99)

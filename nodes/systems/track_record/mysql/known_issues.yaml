@@ -92,7 +92,7 @@
   checker: liveness
   tries: 3
   new: true
-  open: It was reproduced in 2 of 9 runs, both on a busy host.
+  open: It was reproduced in 0 of 6 runs of this scenario, and in 2 of 3 runs of a longer one on a busy host.
 
 25a-mysql-repeatable-read:
   setting: repeatable read (the default), checked against the model repeatable-read (Adya's PL-2.99)
